@@ -31,7 +31,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.job }}: {{ $value }} nodes report that they have the virtual addresses"
-          description: "Two nodes were coordinator at once. When they meet, both step down, or in a pair the earlier one. Outside a pair, the cause is a restored image or a bug: report it with both logs. Compare `ip address` on all nodes. `quorumdog history` shows when each held the VIPs. Remedy: run `quorumdog why`, and check the data of both nodes."
+          description: "Two nodes were coordinator at once. When they meet, the earlier one steps down. Outside a pair, the cause is a paused virtual machine or a restored image. Otherwise report it as a bug, with both logs. Compare `ip address` on all nodes. `quorumdog history` shows when each held the VIPs. Remedy: run `quorumdog why`, and check the data of both nodes."
 
       # One alert for each node that a peer cannot reach, unless it is drained.
       - alert: QuorumdogNodeMissing

@@ -299,6 +299,16 @@ class Story:
         """`wake a 1200 900`: stopped processes run again, 1200 ms late, 900 of them stolen."""
         self.machine(name).wakes(int(late_ms), int(stolen_ms))
 
+    def do_pause_vm(self, name: str) -> None:
+        """`pause-vm a`: its hypervisor stops the machine together with its clocks."""
+        self.machine(name).pause()
+
+    def do_resume_vm(self, name: str) -> None:
+        """`resume-vm a`: it continues where it stopped, even beside another holder of the VIP."""
+        allowed, self.world.may_overlap = self.world.may_overlap, True
+        self.machine(name).resume()
+        self.world.may_overlap = allowed
+
     def do_gate(self) -> None:
         """`gate`: every node has a gate in its kernel, with tickets."""
         for machine in self.world.machines.values():

@@ -51,7 +51,7 @@ class NeverTwoOn:
 
     def look(self, _: Watched) -> None:
         """Check the invariant after a machine has acquired something."""
-        machines = self._stage.machines
+        machines = [m for m in self._stage.machines if not m.is_stale]
         on = [m.name for m in machines if m.is_on and not m.kernel.exempt]
         serving = [m.name for m in machines if m.is_serving]
         if len(on) > 1 or len(serving) > 1:

@@ -95,6 +95,8 @@ class Machine:
         """The possible upper limits for a de-escalation hook, as multiples of its timeout."""
         self.stopped = False
         """The operator has stopped the service, so it is not restarted."""
+        self.is_stale = False
+        """It was paused with its clocks while it was on, and has not gone off since."""
         self._boots = 0
         self._life = 0
         self._rates = (0, 0)
@@ -475,6 +477,7 @@ class Machine:
         is_awake = self.guardian is not None and self.guardian.has_read_clock
         guards = (self.guardian if is_awake else None, self.sentinel)
         is_guarded = any(one is not None and one.alive and not one.frozen for one in guards)
+        is_guarded &= not self.is_stale
         return self.power and (self.kernel.is_primary or self.kernel.has_services) and is_guarded
 
     @property

@@ -25,7 +25,7 @@ def _stage(*offsets_ms: int) -> SimulationContext:
 
 def _machine(name: str, *, on: bool = False, serving: bool = False, exempt: bool = False) -> Fake:
     kernel = Fake(exempt=exempt, was_late=lambda now: on)
-    return Fake(name=name, is_on=on, is_serving=serving, kernel=kernel, index=0)
+    return Fake(name=name, is_on=on, is_serving=serving, is_stale=False, kernel=kernel, index=0)
 
 
 def _escalate(epoch: int) -> packets.Escalate:

@@ -109,11 +109,8 @@ MOVES_DELAYED: Final = checks.VIP_FLAPPING.variant(
 YIELDS_TO_RIVAL: Final = cluster.SPLIT_BRAIN.variant(
     cause="{peer} leads too, from term {term}: this node resigns", remedy=""
 )
-RIVAL_REPLIED: Final = cluster.SPLIT_BRAIN.variant(
-    cause="{peer} leads too, from term {term}: both resign", remedy=""
-)
-RIVAL_HEARD: Final = cluster.SPLIT_BRAIN.variant(
-    cause="{peer} leads term {term} while this node leads {own_term}: both resign", remedy=""
+RIVAL_KNOWN: Final = cluster.SPLIT_BRAIN.variant(
+    cause="{peer} knows a later coordinator, from term {term}: this node resigns", remedy=""
 )
 RIVAL_WITHOUT_VOTE: Final = cluster.SPLIT_BRAIN.variant(
     cause="{peer} leads although its vote was removed; this node resigns", remedy=""

@@ -348,9 +348,9 @@ SPLIT_BRAIN: Final = Condition(
     Severity.PROBLEM,
     Impact.NONE,
     blocks_switchover=False,
-    meaning="Two nodes were coordinator at once. When they meet, both step down, or in a pair the "
-    "earlier one. Outside a pair, the cause is a restored image or a bug: report it with both "
-    "logs.",
+    meaning="Two nodes were coordinator at once. When they meet, the earlier one steps down. "
+    "Outside a pair, the cause is a paused virtual machine or a restored image. Otherwise report "
+    "it as a bug, with both logs.",
     confirm="Compare `ip address` on all nodes. `quorumdog history` shows when each held the VIPs.",
     cause=OWN_MESSAGE,
     remedy="run `quorumdog why`, and check the data of both nodes",

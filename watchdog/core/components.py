@@ -46,6 +46,8 @@ class NodeComponents:
     ) -> None:
         self.state = NodeState()
         self.leadership: Leadership | None = None
+        self.led_epoch = 0
+        """The last epoch in which this process was elected."""
         self.has_exited = False
         self.lateness = LagAccumulator()
         self.hook_digests: tuple[tuple[str, bytes], ...] = ()
@@ -111,6 +113,7 @@ class NodeComponents:
         assert ballot is not None, "won without a ballot"
         self.candidacy.ballot = self._promotion_until_ns = None
         self.leadership = Leadership(self.ctx, self.eligibility, self.probe, ballot, now)
+        self.led_epoch = ballot.term
         self.out.log("elected", term=ballot.term, votes=",".join(sorted(ballot.votes)))
         self.leadership.beacon(now)
 
@@ -233,7 +236,7 @@ class NodeComponents:
         self.probe.holder_fell_silent(now)
 
     def yield_to_peer(self, peer: str, term: int, now: Instant) -> None:
-        """Resign because `peer`, the other node of a two-node cluster, also leads."""
+        """Resign because `peer` also leads, and has precedence."""
         self.out.raise_alarm(alarm_texts.YIELDS_TO_RIVAL.report(peer=peer, term=term))
         self.deciding_vote.give_up(f"{peer} leads too")
         self.resign(Reason.of(ReasonCode.SPLIT_BRAIN), now)

@@ -99,8 +99,8 @@ REASONS: Final[Mapping[ReasonCode, ResignationReason]] = {
     ),
     ReasonCode.SPLIT_BRAIN: ResignationReason(
         (),
-        "two coordinators found each other, and both stepped down",
-        "report it with the logs of all nodes",
+        "{former} learned of a second coordinator, and stepped down",
+        "whether the machine of {former} was paused or restored",
     ),
     ReasonCode.STORAGE_BAD: ResignationReason(
         ("alarm",), "{former} could not save its state", "`df` and `dmesg` on {former}"

@@ -42,9 +42,11 @@ class CommitChecker:
         """`server` accepts writes now."""
         if server.machine.is_serving:
             server.data.is_protected = False
-        if _is_manual(server):
+        if _is_manual(server) or server.machine.is_stale:
             return
         for machine in server.machine.context.machines:
+            if machine.is_stale:
+                continue
             other = machine.postgres
             if other is not server and other.accepts_writes and not _is_manual(other):
                 raise Violation(ONE_WRITER, f"{_origin(server)} and {_origin(other)}")

@@ -84,6 +84,8 @@ class WriteChecker:
         return now - self._since.get(fact, now) >= NOTICE_NS
 
     def on_acknowledged(self, write: Write) -> None:
+        if any(x.machine.is_stale and write.is_in(x.data.written) for x in self._world.servers):
+            return  # only fencing keeps a resumed virtual machine from accepting it
         self.acknowledged[write] = self.last_write_ns = self._world.heap.now
 
     def on_forced(self, server: Server) -> None:

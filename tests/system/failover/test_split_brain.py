@@ -1,4 +1,4 @@
-"""Two coordinators, caused by a planted bug, find each other: both step down and raise an alarm.
+"""Two coordinators, caused by a planted bug, find each other: the earlier one steps down.
 
 This detection is not what excludes a second coordinator (docs/internals/election.md, 5). Here their
 common voter has a bug, so both really hold the VIP until the network between them is healed.
@@ -35,7 +35,7 @@ def _are_both_on(cluster: SystemCluster) -> bool:
 
 
 def _are_terms_steady(cluster: SystemCluster) -> bool:
-    """The voter still has its bug, so it may elect both once more, and both then resign again."""
+    """The voter still has its bug, so it could elect the other node once more."""
     before = [cluster.status(name)["term"] for name in LEADERS]
     cluster.pause(1)
     return before == [cluster.status(name)["term"] for name in LEADERS]
@@ -54,7 +54,7 @@ def _status_json(cluster: SystemCluster, name: str) -> dict[str, Any]:
 @pytest.mark.promise
 @pytest.mark.needs("named_namespaces", "raw_sockets", "nftables")
 @pytest.mark.parametrize("has_udp", [True, False], ids=["udp and tcp", "tcp alone"])
-def test_two_coordinators_that_meet_both_step_down_and_one_is_reelected(has_udp: bool) -> None:
+def test_two_coordinators_that_meet_raise_an_alarm_and_the_later_one_stays(has_udp: bool) -> None:
     """The alarm is in the log and in the status of every node. No operator is needed."""
     with ExitStack() as stack:
         cluster = stack.enter_context(run_cluster(3, nodes={LIAR: 'role = "witness"'}))
@@ -68,18 +68,18 @@ def test_two_coordinators_that_meet_both_step_down_and_one_is_reelected(has_udp:
             cluster.block(*reversed(LEADERS))
             trial.wait("two coordinators at once", lambda: _are_both_on(cluster))
             trial.wait("the bug causes two holders", lambda: trial.holding() == set(LEADERS))
+            earlier, later = sorted(LEADERS, key=lambda name: cluster.status(name)["term"])
             cluster.unblock(*LEADERS)
             cluster.unblock(*reversed(LEADERS))
             trial.wait(
                 "both alarm",
                 lambda: all("name=SPLIT_BRAIN" in trial.log(name) for name in LEADERS),
             )
-            trial.wait(
-                "both guardians are told to go off",
-                lambda: all("why=split_brain" in trial.log(name) for name in LEADERS),
-            )
+            trial.wait("the earlier one goes off", lambda: "why=split_brain" in trial.log(earlier))
             trial.wait("the end of the elections", lambda: _are_terms_steady(cluster))
             following = cluster.wait_coordinator()
+            assert following == later
+            assert "why=split_brain" not in trial.log(later)
             trial.wait("one holder", lambda: trial.holding() == {following})
             trial.wait("the witness has heard", lambda: "SPLIT_BRAIN" in trial.log(LIAR))
             for name in cluster.names:

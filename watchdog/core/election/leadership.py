@@ -29,7 +29,7 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import Final
 
-from watchdog.child.packets import OpenRound
+from watchdog.child.packets import OpenRound, Reannounce
 from watchdog.core.context import NodeContext
 from watchdog.core.election.guardian_state import LeaseRound
 from watchdog.core.election.voter import WRITE_TIMEOUT_NS
@@ -189,6 +189,15 @@ class Lease:
         if self.start is None:
             return 0
         return self._ctx.timing.soft_ns - elapsed_hi(now, self.start.s)
+
+    @property
+    def newest_round(self) -> int:
+        return self.newest.round if self.newest else 0
+
+    @property
+    def granted_round(self) -> int:
+        """The number of the newest heartbeat that a quorum has acknowledged; 0 if there is none."""
+        return self.start.round if self.start else 0
 
     @property
     def is_granted(self) -> bool:
@@ -661,6 +670,10 @@ class Leadership:
         """
         self._reelection: Reelection | None = None
         self._reelected: Instant | None = None
+        self.outbid: tuple[int, int] | None = None
+        """A voter's higher term, and the last heartbeat sent before this node learned of it."""
+        self._started_after: dict[str, int] = {}
+        """For each peer whose process is newer than this leadership, the heartbeat before it."""
         self.lease.recount()  # the votes already count toward the lease
 
     # --- heartbeats and their acknowledgements
@@ -711,10 +724,21 @@ class Leadership:
         if self.phase is LeadershipPhase.RESIGNING or not self.lease.credit(peer, grant, now):
             return
         if not grant.is_vote:
+            if peer not in self._beacon_voters and self._may_have_held_vips(peer):
+                self._ctx.out.put(Reannounce())  # its RELEASE may be lost
             self._beacon_voters.add(peer)
         elif self._reelection is not None and grant.term == self._reelection.term:
             self._count_reelection(self._reelection, peer)
         self.act_on_lease(now)
+
+    def _may_have_held_vips(self, peer: str) -> bool:
+        """Return True if `peer`, which follows only now, may have been a paused leader."""
+        is_older = peer not in self._started_after
+        return is_older and self._ctx.guardian.is_on and self._ctx.roster.pair_peer is None
+
+    def peer_started(self, peer: str) -> None:
+        """Record that `peer` has a new process, which remembers no successor of this leader."""
+        self._started_after[peer] = self.lease.newest_round
 
     def has_beacon_quorum(self) -> bool:
         """Return True if a quorum has acknowledged a heartbeat since this node was elected."""
@@ -736,6 +760,7 @@ class Leadership:
         start = self.lease.start
         if start is None or self.lease.left_ns(now) <= 0:
             return
+        self._reelect_if_renewed(now)
         if self.phase is LeadershipPhase.ELECTED:
             self._escalate_if_allowed(start, now)
         elif moved or self._extended_to != start:
@@ -821,7 +846,11 @@ class Leadership:
     # --- re-election in place
 
     def reelect(self, nack: Nack, now: Instant) -> None:
-        """Have this leader re-elected in a term above that of the voter that rejected it."""
+        """Have this leader re-elected in a term above that of the voter that rejected it.
+
+        That term may be a successor's, if this machine's clocks stood still. So the re-election
+        begins only when a quorum has acknowledged the latest heartbeat.
+        """
         timing = self._ctx.timing
         if self._reelected is not None and elapsed_hi(now, self._reelected) < timing.soft_ns:
             return
@@ -829,13 +858,18 @@ class Leadership:
             return
         if self._reelection is not None and self._reelection.term > nack.term:
             return  # starting again would discard the disk writes that are in progress
-        self.reelect_above(nack.term, now)
+        self.outbid = self.outbid or (nack.term, self.lease.newest_round)
+        self._reelect_if_renewed(now)
+
+    def _reelect_if_renewed(self, now: Instant) -> None:
+        if self.outbid is not None and self.lease.granted_round >= self.outbid[1]:
+            self.reelect_above(self.outbid[0], now)
 
     def reelect_above(self, term: int, now: Instant) -> None:
         """Start a re-election of this leader in a term above `term`."""
         store = self._ctx.store
         store.vote(max(store.term, term) + 1, self._ctx.me)
-        self._reelected = now
+        self._reelected, self.outbid = now, None
         self._reelection = Reelection(store.term, now)
 
     def pending_term(self) -> int | None:
@@ -862,7 +896,8 @@ class Leadership:
             digest=ctx.roster.digest,
         )
         for peer in ctx.roster.peers:
-            if peer not in pending.votes:
+            is_renewed = self.lease.granted_round > self._started_after.get(peer, 0)
+            if peer not in pending.votes and is_renewed:
                 ctx.send(peer, vote, now)
 
     def _count_reelection(self, pending: Reelection, peer: str) -> None:

@@ -20,6 +20,7 @@ from watchdog.child.packets import (
     OffFailed,
     ProbeFinished,
     ReadyChecked,
+    Reannounce,
     RoundOpened,
     VipClaims,
     Warned,
@@ -204,9 +205,12 @@ class GuardianHandler:
     def _probe_finished(self, event: ProbeFinished, now: Instant) -> None:
         parts = self._parts
         leads = parts.leadership is not None
+        was_contested = bool(parts.vip_conflicts.others)
         again = parts.probe.finished(
             event.rid, answered=event.answered, detail=event.detail, leads=leads
         )
+        if was_contested and not parts.vip_conflicts.others and parts.guardian.is_on:
+            parts.out.put(Reannounce())  # clients may still send to the other machine
         if parts.leadership is None or not again:
             return
         if parts.probe.is_lost() and parts.leadership.phase is LeadershipPhase.ELECTED:

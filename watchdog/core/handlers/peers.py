@@ -8,13 +8,13 @@ never adopted, so a node that rejoins with a higher term does not disrupt the ot
 from dataclasses import replace
 from typing import Final, assert_never
 
-from watchdog.child.packets import Reannounce
 from watchdog.conditions import alarm_texts
 from watchdog.conditions.alarms import AlarmName
 from watchdog.core.components import NodeComponents
 from watchdog.core.effects import CloseLink
 from watchdog.core.election.handover import TransferOffer
 from watchdog.core.election.leadership import Leadership, LeadershipPhase
+from watchdog.core.election.rivals import Rivals
 from watchdog.core.handlers.operators import OperatorHandler
 from watchdog.core.health.local import LocalHealth
 from watchdog.core.maintenance import entries_of
@@ -75,6 +75,7 @@ class PeerHandler:
         self._health = health
         self._operator_handler = operators
         self._ctx = parts.ctx
+        self._rivals = Rivals(parts)
         self._waiting: dict[bool, tuple[str, Grant]] = {}
         """The acknowledgements that wait for a disk write, each with its receiver.
 
@@ -155,7 +156,10 @@ class PeerHandler:
         if peer not in roster.peers:
             return  # it has reported its own removal
         before, inc = roster.peers[peer].hello, roster.peers[peer].inc
-        if not roster.hello_received(peer, hello, now):
+        is_accepted = roster.hello_received(peer, hello, now)
+        if roster.peers[peer].inc != inc and self._parts.leadership is not None:
+            self._parts.leadership.peer_started(peer)
+        if not is_accepted:
             self._vote_removal.hello_received(peer, hello, now)
             return
         if hello.alarms and (before is None or before.alarms != hello.alarms):
@@ -200,7 +204,10 @@ class PeerHandler:
             return
         self._vote_removal.check_for_rival(peer, beacon, now)
         if parts.leadership is not None:
-            self._rival_beaconed(peer, beacon, now)
+            self._rivals.beaconed(peer, beacon, parts.leadership, now)
+            return
+        if (rejection := self._rivals.rejection_of(beacon)) is not None:
+            self._ctx.send(peer, rejection, now)
             return
         if voter.is_copy(beacon.tenure, beacon.round):
             self._answer(peer, beacon, now, is_vote=False)
@@ -279,7 +286,8 @@ class PeerHandler:
     def _nack(self, peer: str, nack: Nack, now: Instant) -> None:
         parts, leadership = self._parts, self._parts.leadership
         if leadership is None:
-            parts.candidacy.hint(nack.term)
+            if nack.reason != AlarmName.SPLIT_BRAIN:
+                parts.candidacy.hint(nack.term)
             return
         leadership.lease.refusals[peer] = nack.reason
         if leadership.phase is LeadershipPhase.RESIGNING or nack.reason == "members":
@@ -287,8 +295,8 @@ class PeerHandler:
         if nack.reason == "promise":
             self._alarm_about_refusals(leadership, now)
             self._hand_to_covered(now)
-        elif nack.leading and nack.term > self._own_term(leadership, nack):
-            self._rival_nacked(peer, nack, now)
+        elif nack.leading:
+            self._rivals.nacked(peer, nack, leadership, now)
         elif nack.term > leadership.term and nack.term != leadership.pending_term():
             leadership.reelect(nack, now)
 
@@ -302,23 +310,6 @@ class PeerHandler:
         names, hard_ms = ", ".join(refusing), self._ctx.timing.hard_ms
         self._ctx.out.raise_alarm(alarm_texts.PROMISE_REFUSED.report(peers=names, hard_ms=hard_ms))
 
-    @staticmethod
-    def _own_term(leadership: Leadership, nack: Nack) -> int:
-        # A SPLIT_BRAIN reply may answer a heartbeat from before a re-election. So compare it with
-        # the epoch, which is the term in which this node became leader.
-        return leadership.epoch if nack.reason == AlarmName.SPLIT_BRAIN else leadership.term
-
-    def _rival_nacked(self, peer: str, nack: Nack, now: Instant) -> None:
-        """Resign because a second leader has rejected a heartbeat, and notify that leader once."""
-        if self._parts.deciding_vote.mode:
-            self._parts.yield_to_peer(peer, nack.term, now)
-            return
-        self._ctx.out.raise_alarm(alarm_texts.RIVAL_REPLIED.report(peer=peer, term=nack.term))
-        if nack.reason != AlarmName.SPLIT_BRAIN:
-            answer = Nack(nack.term + 1, leading=True, reason=AlarmName.SPLIT_BRAIN.value)
-            self._ctx.send(peer, answer, now)
-        self._parts.resign(Reason.of(ReasonCode.SPLIT_BRAIN), now)
-
     def _hand_to_covered(self, now: Instant) -> None:
         """Offer leadership to a peer whose lease is short enough for the voters that refuse."""
         parts, leadership = self._parts, self._parts.leadership
@@ -330,35 +321,6 @@ class PeerHandler:
                 TransferOffer(target, Reason.of(ReasonCode.PROMISES_TOO_SHORT)), leadership, now
             )
 
-    def _rival_beaconed(self, peer: str, beacon: Beacon, now: Instant) -> None:
-        """Handle a heartbeat from a second leader. Safety does not depend on this check.
-
-        A lower term may be a delayed heartbeat, and is rejected. An equal or higher term during a
-        valid lease should be impossible: it raises an alarm, and both leaders resign. In a pair,
-        where a takeover can cause this, only the earlier leader resigns.
-        """
-        parts, leadership, store = self._parts, self._parts.leadership, self._ctx.store
-        assert leadership is not None
-        # Each leader stamps a stored member list with its own term, so those of a pair differ.
-        is_pair = bool(parts.deciding_vote.mode) and peer == self._ctx.roster.pair_peer
-        if beacon.digest != self._ctx.roster.digest and not is_pair:
-            self._ctx.send(peer, Nack(leadership.term, leading=True, reason="members"), now)
-        elif beacon.term < leadership.term:
-            self._ctx.send(peer, Nack(leadership.term, leading=True, reason="term"), now)
-        elif parts.deciding_vote.mode:
-            if parts.active and (beacon.term > leadership.term or peer < self._ctx.me):
-                parts.yield_to_peer(peer, beacon.term, now)
-        elif leadership.phase is not LeadershipPhase.RESIGNING:
-            self._ctx.out.raise_alarm(
-                alarm_texts.RIVAL_HEARD.report(
-                    peer=peer, term=beacon.term, own_term=leadership.term
-                )
-            )
-            nack = Nack(beacon.term + 1, leading=True, reason=AlarmName.SPLIT_BRAIN.value)
-            self._ctx.send(peer, nack, now)
-            store.adopt(max(store.term, beacon.term + 1))
-            parts.resign(Reason.of(ReasonCode.SPLIT_BRAIN), now)
-
     # --- releases and transfers
 
     def _release(self, release: Release, now: Instant) -> None:
@@ -368,11 +330,7 @@ class PeerHandler:
         parts.backoff.released(release, now)
         parts.resources.release_received(release.tenure)
         parts.deciding_vote.release_received(release, now)
-        is_split = release.reason_code == ReasonCode.SPLIT_BRAIN.value and release.was_on
-        is_first = not self._ctx.voter.is_released(release.tenure)
-        if is_split and is_first and parts.deciding_vote.mode and parts.guardian.is_on:
-            parts.out.raise_alarm(alarm_texts.RIVAL_RELEASED.report(peer=release.tenure.node))
-            parts.out.put(Reannounce())
+        self._rivals.released(release)
         was_held = self._ctx.voter.release(release, now)
         if was_held:
             parts.was_released(release)

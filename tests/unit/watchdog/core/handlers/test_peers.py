@@ -448,15 +448,14 @@ def test_a_leader_with_a_lower_term_gets_a_nack() -> None:
 
 
 @pytest.mark.parametrize("term", [8, 20])
-def test_two_leaders_of_one_or_a_higher_term_both_resign_with_an_alarm(term: int) -> None:
+def test_a_leader_that_hears_an_equal_or_higher_term_resigns_with_an_alarm(term: int) -> None:
     """Correct leases exclude this: a clock is wrong, or the state was copied."""
     rig = leader()
     effects = meet(rig, term)
     assert AlarmName.SPLIT_BRAIN in dict(rig.node.status()["alarms"])
     assert len(all_of(effects, packets.Deescalate)) == 1
-    answer = Nack(term + 1, leading=True, reason=AlarmName.SPLIT_BRAIN)
-    assert sent(effects, Nack) == [("b", answer)]
-    assert rig.parts.store.term == term + 1
+    assert sent(effects, Nack) == [], "a successor of version 0.5.0 would resign"
+    assert (rig.parts.store.term, rig.parts.candidacy.next_term()) == (8, term + 1)
     assert rig.parts.leadership is None
 
 
@@ -474,24 +473,23 @@ def test_a_resigning_leader_that_meets_another_goes_on_resigning() -> None:
     assert all_of(meet(rig, 20), packets.Deescalate) == []
 
 
-def test_a_nack_from_a_higher_leader_causes_resignation_and_gets_one_reply() -> None:
-    """The other leader must learn that this lease was valid."""
+def test_a_nack_from_a_higher_leader_causes_resignation_and_gets_no_reply() -> None:
     rig = leader()
     effects = rig.hear("b", Nack(20, leading=True, reason="term"))
     assert len(all_of(effects, packets.Deescalate)) == 1
-    assert sent(effects, Nack) == [("b", Nack(21, leading=True, reason=AlarmName.SPLIT_BRAIN))]
+    assert sent(effects, Nack) == []
     assert AlarmName.SPLIT_BRAIN in dict(rig.node.status()["alarms"])
 
 
-def test_a_nack_because_of_split_brain_gets_no_answer() -> None:
-    """Otherwise two nodes would answer each other forever."""
+def test_a_leader_stays_when_a_rival_of_version_0_5_resigns() -> None:
     rig = leader()
-    effects = rig.hear("b", Nack(20, leading=True, reason=AlarmName.SPLIT_BRAIN))
-    assert len(all_of(effects, packets.Deescalate)) == 1
-    assert nacks(effects) == []
+    assert rig.hear("b", Nack(20, leading=True, reason=AlarmName.SPLIT_BRAIN)) == []
+    rig.hear("b", Nack(20, leading=False, reason="term"))
+    rig.advance(PROMISE_MS)
+    assert (rig.parts.leadership.epoch, rig.parts.leadership.term) == (8, 21)
 
 
-def test_a_split_brain_nack_counts_from_the_epoch_of_the_tenure() -> None:
+def test_a_known_successor_counts_from_the_epoch_of_the_tenure() -> None:
     """It answers a beacon of this tenure, which may have been re-elected since."""
     rig = leader()
     rig.hear("c", Nack(20, leading=False, reason="term"))
@@ -499,8 +497,9 @@ def test_a_split_brain_nack_counts_from_the_epoch_of_the_tenure() -> None:
     assert rig.parts.leadership is not None
     assert rig.parts.leadership.term == 21
     rig.hear("b", Nack(15, leading=True, reason="term"))
+    rig.hear("b", Nack(8, leading=True, reason="superseded"))
     assert rig.node.status()["phase"] == "escalated"
-    rig.hear("b", Nack(9, leading=True, reason=AlarmName.SPLIT_BRAIN))
+    rig.hear("b", Nack(9, leading=True, reason="superseded"))
     assert rig.parts.leadership is None
 
 
