@@ -524,7 +524,7 @@ PLANTS: Final = (
         Candidacy,
         "may_start",
         _own_weight,
-        first_seed=1,
+        first_seed=2,
     ),
     Plant("blank node skips its sit-out", Voter, "is_sitting_out", _blank_skips),
     Plant("blank node grants beacons", Bootstrap, "__init__", _blank_grants),
