@@ -71,7 +71,7 @@ class FakeServer:
         prepared: dict[str, str] = {}
         is_let_in = not self.login or self.login.endswith(READY)
         with suppress(ConnectionError):  # the client need not await its last answer
-            while is_let_in and (data := await reader.read(4096)):
+            while is_let_in and (data := await reader.read(1 << 16)):
                 if self.is_silent:
                     continue
                 answer = self._answer_to(data[5:-1].decode(), prepared)

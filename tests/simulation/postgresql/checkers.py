@@ -30,6 +30,8 @@ class CommitChecker:
         self._handover: tuple[str, dict[Timeline, int]] | None = None
         """The successor of a switchover in progress, and what it must have."""
         self._handover_epoch = 0
+        self.has_unseen_change = False
+        """Commits have stopped waiting for a standby, and no poll could see that."""
         self.lag_max: int | None = None
         self.unnoticed_s = 25
         """For how long the primary's writes may go unnoticed, as when its keeper hangs."""
@@ -90,6 +92,11 @@ class CommitChecker:
             self._check_handover(server)
             checker = SYNCHRONOUS_COMMITS if self.is_synchronous else HONEST_LOSS
             self._require(checker, server, self._acknowledged)
+
+    def on_synchronous_commits_kept(self, server: PostgresServer) -> None:
+        """The keeper has logged a promotion with `synchronous=true`."""
+        if not self.has_unseen_change:
+            self.on_no_loss_reported(server)
 
     def _check_handover(self, server: PostgresServer) -> None:
         if self._handover is not None and self._handover[0] == server.name:

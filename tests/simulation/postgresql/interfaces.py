@@ -161,11 +161,15 @@ class SimulatedSession:
 
 def _settings(server: PostgresServer) -> dict[str, object]:
     database, override = server.machine.database, server.names_override
+    checkpointer = [1 + server.instance.started_ns // 1000, server.has_checkpointer_started]
     return {
+        "checkpointer": checkpointer if server.start_window_ns else None,
+        "loaded_us": 1 + server.instance.loaded_ns // 1000,
         "system": SYSTEM,
         "names": server.standby_names,
         # The worst case: no poll happens to see a client's commit waiting.
-        "is_list_proven": not server.instance.has_reloaded or server.is_test_commit_waiting,
+        "is_list_proven": (server.has_checkpointer_started and not server.instance.has_reloaded)
+        or server.is_test_commit_waiting,
         "saved_names": override is not None
         and json.dumps([override, database.standby_names, True]),
         "waits": database.awaits_standbys,

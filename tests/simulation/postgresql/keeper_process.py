@@ -181,6 +181,8 @@ class KeeperProcess(ManagerProcess):
             self._observer.on_loss_accepted(machine.postgres)
         if event == "order_done" and fields.get("lost") == 0:
             self._observer.on_no_loss_reported(machine.postgres)
+        if event == "order_done" and fields.get("synchronous"):
+            self._observer.on_synchronous_commits_kept(machine.postgres)
 
 
 class ControlConnection:

@@ -1043,10 +1043,77 @@ def _clear_list_unseen(world: PostgresWorld, server: PostgresServer, duration_ns
 
 @scenario("fence", lag_max=1 << 20)
 def primary_without_its_standby_is_killed_if_its_list_was_cleared_unseen(world, alpha, beta):
-    """This limits the loss. A standby that is only cut off cannot learn of it, and reports none."""
     _clear_list_unseen(world, alpha, HOUR_NS)
     beta.machine.lose_power()
     world.wait_until(EXPECTATION, lambda: not alpha.accepts_writes, 8 * SECOND)
+
+
+@scenario("fence", lag_max=1 << 20)
+def a_standby_that_was_cut_off_from_an_unseen_change_denies_no_loss(world, alpha, beta):
+    _clear_list_unseen(world, alpha, HOUR_NS)
+    world.checker.has_unseen_change, world.checker.unnoticed_s = True, 8
+    world.network.isolate(beta.machine.index)
+    beta.machine.fence_ns = 9 * SECOND
+    world.wait_until(EXPECTATION, lambda: beta.machine.is_serving, 2 * FAILOVER_NS)
+
+
+@scenario("2w", lag_max=1 << 20)
+def the_lag_limit_outlasts_an_outage_after_an_unseen_change(world, alpha, beta):
+    _clear_list_unseen(world, alpha, HOUR_NS)
+    world.checker.has_unseen_change = True
+    world.network.isolate(beta.machine.index)
+    world.advance(6 * SECOND)
+    for machine in world.machines:
+        machine.lose_power()
+    world.network.heal()
+    for machine in world.machines[1:]:
+        machine.power_on()
+    _expect_no_promotion(world, beta, FAILOVER_NS)
+
+
+@scenario("2w")
+def an_old_minor_release_is_not_promoted_before_its_checkpointer_starts(world, alpha, beta):
+    beta.start_window_ns = 15 * SECOND
+    beta.crash_backend()
+    world.advance(4 * SECOND)
+    alpha.machine.lose_power()
+    world.wait_until(EXPECTATION, lambda: beta.accepts_writes, FAILOVER_NS)
+    if not beta.instance.has_list:
+        raise Violation(EXPECTATION, "commits do not wait for a standby")
+
+
+@scenario("2w")
+def commits_from_the_start_of_an_old_minor_release_are_awaited(world, alpha, beta):
+    alpha.start_window_ns, beta.is_cut_off = 2 * SECOND, True
+    alpha.crash_backend()
+    world.advance(6 * SECOND)
+    alpha.machine.lose_power()
+    beta.is_cut_off = False
+    _expect_no_promotion(world, beta, 10 * SECOND)
+
+
+@scenario("2w")
+def an_old_minor_release_is_replaced_once_its_first_commits_are_replicated(world, alpha, beta):
+    alpha.start_window_ns = 2 * SECOND
+    alpha.crash_backend()
+    world.advance(10 * SECOND)
+    alpha.machine.keeper.stop()
+    alpha.machine.keeper.start()
+    world.advance(SECOND)
+    alpha.machine.lose_power()
+    world.wait_until(EXPECTATION, lambda: beta.machine.is_serving, FAILOVER_NS)
+
+
+@scenario("2w")
+def a_failover_after_a_keeper_restart_waits_for_no_checkpoint(world, alpha, beta):
+    beta.reload()
+    world.advance(2 * SECOND)
+    beta.occupy_checkpointer(FAILOVER_NS)
+    beta.machine.keeper.stop()
+    beta.machine.keeper.start()
+    world.advance(3 * SECOND)
+    alpha.machine.lose_power()
+    world.wait_until(EXPECTATION, lambda: beta.accepts_writes, 8 * SECOND)
 
 
 @scenario("fence", lag_max=1 << 20)
@@ -1139,6 +1206,7 @@ def a_switchover_after_a_keeper_restart_stops_no_primary_before_the_proof(world,
     world.advance(5 * SECOND)
     beta.occupy_checkpointer(14 * SECOND)
     beta.machine.keeper.stop()
+    beta.reload()  # this outdates the stored proof
     beta.machine.keeper.start()
     world.advance(5 * SECOND)
     alpha.machine.command(Command.SWITCHOVER, beta.name)

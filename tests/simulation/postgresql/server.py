@@ -84,6 +84,9 @@ class Instance:
     has_list: bool = False
     """The last `synchronous_standby_names` that the checkpointer has read was not empty."""
     has_reloaded: bool = False
+    started_ns: int = 0
+    loaded_ns: int = 0
+    checkpointer_starts_ns: int = 0
     checkpointer_busy_until_ns: int = 0
     """It handles neither a reload nor a request until then."""
     test_commit: int = 0
@@ -117,6 +120,8 @@ class PostgresServer:
         """The error with which the keeper's reads of `pg_wal` fail."""
         """A tablespace with tables is not mounted. PostgreSQL does not notice."""
         self.has_clients = True
+        self.start_window_ns = 0
+        """A minor release before May 2025: how long after a start commits ignore the list."""
         self.names_override: str | None = None
         """The keeper's value of `synchronous_standby_names`, in postgresql.auto.conf."""
         self.need = need
@@ -146,6 +151,10 @@ class PostgresServer:
     @property
     def is_checkpointer_busy(self) -> bool:
         return self._heap.now < self.instance.checkpointer_busy_until_ns
+
+    @property
+    def has_checkpointer_started(self) -> bool:
+        return self._heap.now >= self.instance.checkpointer_starts_ns
 
     @property
     def is_port_open(self) -> bool:
@@ -205,7 +214,11 @@ class PostgresServer:
             consistent_at=consistent_at,
             busy_until_ns=self._after_disk_work(),
             checkpoint_due_ns=self._heap.now + self._rng.randrange(CHECKPOINT_NS),
-            has_list=bool(self.standby_names),
+            has_list=bool(self.standby_names) and not self.start_window_ns,
+            started_ns=self._heap.now,
+            loaded_ns=self._heap.now,
+            checkpointer_starts_ns=self._heap.now + self.start_window_ns,
+            checkpointer_busy_until_ns=self._heap.now + self.start_window_ns,
         )
         self.trace("started")
         self._heap.after(MS, self._step, self.instance)
@@ -256,7 +269,7 @@ class PostgresServer:
     def reload(self) -> None:
         """SIGHUP wakes a startup process that waits for its next connection attempt."""
         run = self.instance
-        run.retry_at_ns, run.has_reloaded = 0, True
+        run.retry_at_ns, run.has_reloaded, run.loaded_ns = 0, True, self._heap.now
         is_changed = run.has_list != bool(self.standby_names)
         if is_changed and not run.in_recovery and self.names_override is None:
             self.occupy_checkpointer(self._rng.randrange(5 * SECOND))

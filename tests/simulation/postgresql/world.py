@@ -106,6 +106,7 @@ class PostgresWorld(World):
             server.machine.database, server.need = self.database, count
             if server.instance is not None:
                 server.instance.has_reloaded = True
+                server.instance.loaded_ns = server.machine.context.heap.now
                 server.instance.has_list |= not server.is_checkpointer_busy
 
     def expect_progress(self) -> None:

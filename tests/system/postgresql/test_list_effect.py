@@ -1,6 +1,7 @@
 """The proofs that a standby list is in effect, on real servers with a stopped checkpointer."""
 
 import asyncio
+import json
 import os
 import signal
 from contextlib import contextmanager
@@ -9,6 +10,7 @@ from types import SimpleNamespace
 import pytest
 
 from tests.system.postgresql.servers import PATIENCE_S
+from watchdog.resources.postgresql import monitor
 from watchdog.resources.postgresql.controller import ServerController
 from watchdog.resources.postgresql.replication import Replication
 from watchdog.resources.postgresql.rules.actions import ListTest, OverrideStandbys, Promote
@@ -72,8 +74,15 @@ def test_a_list_is_proven_only_once_commits_obey_it(make_servers):
         commit.cancel()
         servers.stop("a")
         servers.start("a")
-        poll = await controller.poll()
+        servers.wait("a", WAITING.format("CheckpointerMain"), "1")
+        before, poll = poll, await controller.poll()
         assert (poll.names_override, poll.lacks_list_proof) == ("b", False)
+        assert before.loaded_us < poll.loaded_us == (await controller.poll()).loaded_us
+        # The query for old minor releases, whichever is installed.
+        as_old = monitor.CHECKPOINTER.replace("current_setting('server_version_num')", "150012")
+        started_us, has_run = json.loads(servers.ask("a", f"select {as_old}"))
+        assert (started_us > poll.loaded_us, has_run) == (True, True)
+        assert not servers.ask("a", f"select {as_old.replace('150012', '150013')}")
 
     asyncio.run(play(story))
 

@@ -351,6 +351,7 @@ class ServerController:
         """How long the disk has recently needed for a sync; 0 if it is not slow."""
         self.is_list_unproven = False
         self.begins_in_fallback = False
+        self.checkpointer_us: int | None = None
         self._progress = ""
         self._confirmed_epoch = 0
         self._registered_pid = 0
@@ -589,7 +590,7 @@ class ServerController:
             raise ConnectionResetError("the server was restarted during the promotion")
         await in_thread(partial(volumes.require_complete, pid=server.pid), self._data)
         await self._registration.register(server.pid, is_primary=True)
-        if names is not None or self.is_list_unproven:
+        if names is not None or self.is_list_unproven or self.checkpointer_us is not None:
             await self._apply_list(session, names)
         await self._replication.prepare_promotion(session)
         await promote(session, self._archive)
@@ -600,5 +601,14 @@ class ServerController:
         wanted = shown if names is None else names
         if wanted != shown:
             await self._replication.configure(session, {"synchronous_standby_names": wanted})
-        if wanted and (self.is_list_unproven or not shown) and not self.begins_in_fallback:
+        if not wanted or self.begins_in_fallback:
+            return
+        if self.is_list_unproven or not shown or await self._is_in_start_window(session):
             await session.ask("CHECKPOINT")
+
+    async def _is_in_start_window(self, session: PgSession) -> bool:
+        """Ask on the promoting session, which would not survive another crash recovery."""
+        if self.checkpointer_us is None:
+            return False
+        server = await query_state(session, self._data)
+        return not server.has_checkpointer_run and server.checkpointer_us != self.checkpointer_us

@@ -28,6 +28,7 @@ from watchdog.resources.postgresql.rules.machine import (
     report,
     restart,
     schedule,
+    start_window,
     storage,
     unlock_notice,
 )
@@ -129,6 +130,8 @@ class Controller(Protocol):
     """Commits might ignore the standby list, so a promotion must first wait for its effect."""
     begins_in_fallback: bool
     """A promotion need not wait for that effect."""
+    checkpointer_us: int | None
+    """See `start_window.known_checkpointer_us`."""
 
     async def poll(self) -> ServerState:
         """Poll the server outside the regular schedule."""
@@ -463,7 +466,7 @@ class Keeper:
                 retry_s = min(2 * retry_s, SAVE_RETRY_MAX_S) if retry_s else RETRY_S
 
     async def _save(self, wanted: KeeperRecord) -> bool:
-        is_routine = self.machine.view.stored._replace(flushed=wanted.flushed) == wanted
+        is_routine = storage.is_routine(self.machine.view.stored, wanted)
         self._step(events.SaveBegun(wanted))
         try:
             await asyncio.to_thread(self._file.save, wanted)
@@ -551,6 +554,8 @@ class Keeper:
         more = {}
         if isinstance(action, actions.Promote):
             more = {"why": action.why, "lost": action.lost, "action": "promote"}
+            if action.lost == 0 and action.assumes_policy:
+                more |= {"lost": None, "synchronous": True}
         self._log.info("order_done", order=order, **more)
 
     async def _list_test_loop(self, controller: Controller) -> None:
@@ -602,6 +607,7 @@ class Keeper:
             self._controller.sync_s = self._state.sync_s
             self._controller.is_list_unproven = not self.machine.view.list_effect.is_effective
             self._controller.begins_in_fallback = list_effect.begins_in_fallback(self.machine.view)
+            self._controller.checkpointer_us = start_window.known_checkpointer_us(self.machine.view)
         if schedule.due_list_test(self.machine) is not None:
             self._may_test_list.set()
         self._may_save.set()

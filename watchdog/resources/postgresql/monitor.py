@@ -65,11 +65,24 @@ IS_CONFLICT: Final = (
 )
 """An SQL condition on the startup process's row in pg_stat_activity. It is true while a conflicting
 query blocks WAL replay."""
-IS_LIST_PROVEN: Final = """CASE
+CHECKPOINTER: Final = """CASE
+  WHEN current_setting('server_version_num')::int % 10000
+       < (ARRAY[21, 18, 13, 9, 5])[current_setting('server_version_num')::int / 10000 - 12]
+  THEN coalesce((SELECT json_build_array(
+      (extract(epoch FROM backend_start) * 1e6)::bigint,
+      (wait_event ~ '^(Checkpoint|DataFile)' OR (NOT pg_is_in_recovery() AND (
+        SELECT checkpoint_time BETWEEN backend_start AND now() FROM pg_control_checkpoint())))
+      IS TRUE)
+    FROM pg_stat_get_activity(NULL) WHERE backend_type = 'checkpointer'), '[-1, false]') END"""
+"""SQL: when the checkpointer started, and whether it is seen to have reached its main loop. It is
+null from 13.21, 14.18, 15.13, 16.9 and 17.5 on, where commits obey the list even before that."""
+IS_LIST_PROVEN: Final = f"""CASE
   WHEN current_setting('synchronous_standby_names') = '' THEN false
-  WHEN pg_postmaster_start_time() - pg_conf_load_time() BETWEEN '0' AND '10 s' THEN true
+  WHEN pg_postmaster_start_time() - pg_conf_load_time() BETWEEN '0' AND '10 s'
+       AND coalesce(({CHECKPOINTER} ->> 1)::bool, true) THEN true
   ELSE EXISTS (SELECT FROM pg_stat_get_activity(NULL)
-               WHERE wait_event_type = 'IPC' AND wait_event = 'SyncRep') END"""
+               WHERE wait_event_type = 'IPC' AND wait_event = 'SyncRep') END
+"""
 """SQL: the server has not reloaded since it started with a standby list, or a commit waits. The
 upper bound allows for a clock that was set back. A lightweight lock is also called `SyncRep`."""
 QUERY: Final = f"""
@@ -78,6 +91,8 @@ SELECT json_build_object(
   'names', current_setting('synchronous_standby_names'),
   'saved_names', current_setting('{SAVED_STANDBY_NAMES}', true),
   'is_list_proven', {IS_LIST_PROVEN},
+  'checkpointer', {CHECKPOINTER},
+  'loaded_us', (extract(epoch FROM pg_conf_load_time()) * 1e6)::bigint,
   'cluster_name', current_setting('cluster_name'),
   'waits', {COMMITS_WAIT},
   'awaits_replay', {AWAITS_REPLAY},
@@ -414,6 +429,7 @@ def _decode(facts: dict[str, Any], data: Path) -> ServerState:
     name = ""  # "" means that the node name is used
     with contextlib.suppress(ValueError):
         name = conninfo.application_name(settings, name)
+    checkpointer_us, has_run = facts.get("checkpointer") or (0, False)
     server = ServerState(
         ServerRole.PRIMARY,
         system=facts["system"] % (1 << 64),  # SQL shows it as a signed number
@@ -421,6 +437,9 @@ def _decode(facts: dict[str, Any], data: Path) -> ServerState:
         policy=CommitPolicy(names, facts["waits"], name, facts["awaits_replay"]),
         names_override=override,
         lacks_list_proof=bool(facts["names"]) and not facts.get("is_list_proven"),
+        loaded_us=facts.get("loaded_us", 0),
+        checkpointer_us=checkpointer_us,
+        has_checkpointer_run=has_run,
     )
     if "flushed" in facts:
         return server._replace(

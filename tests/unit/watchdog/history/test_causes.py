@@ -47,14 +47,24 @@ def test_why_explains_a_service_that_was_killed_with_the_signal() -> None:
     assert why(cluster).cause == cause
 
 
-def test_why_explains_a_database_server_that_exited() -> None:
+@pytest.mark.parametrize(
+    ("loss", "text"),
+    [
+        ({"lost": 0}, "0 bytes were lost"),
+        (
+            {"lost": None, "synchronous": True},
+            "it has every commit that waited for the last known synchronous standbys",
+        ),
+    ],
+)
+def test_why_explains_a_database_server_that_exited(loss, text) -> None:
     """The keeper of the next coordinator promoted its standby before the VIPs went up."""
     cluster = Cluster()
     reason = "not here: PostgreSQL: it does not run"
     cluster.resign("a", 5, reason, "b")
     cluster.elect("b", 6, "a", reason)
     up = next(n for n, e in enumerate(cluster.b.entries) if e.text("why") == "epoch 6")
-    order = {"order": "promote the server", "why": "it is ahead on timeline 3", "lost": 0}
+    order = {"order": "promote the server", "why": "it is ahead on timeline 3", **loss}
     cluster.b.say("order_done", part="keeper", **order)
     cluster.b.entries.insert(up, cluster.b.entries.pop())
     found = why(cluster)
@@ -62,7 +72,7 @@ def test_why_explains_a_database_server_that_exited() -> None:
     assert found.then[1:] == (
         "b was elected with the votes of c",
         "PostgreSQL on b was promoted, because it is ahead on timeline 3",
-        "0 bytes were lost",
+        text,
         "b took the VIPs",
     )
 

@@ -77,6 +77,8 @@ class Promote(NamedTuple):
     """Bytes of the last primary's WAL that the standby lacks; None if unknown."""
     names: str | None = None
     """The `synchronous_standby_names` to set before the promotion; None keeps the current value."""
+    assumes_policy: bool = False
+    """See `CandidateChoice.assumes_policy`."""
 
 
 class Follow(NamedTuple):

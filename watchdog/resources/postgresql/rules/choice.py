@@ -10,7 +10,11 @@ from enum import Flag
 from typing import Final, NamedTuple
 
 from watchdog.resources.postgresql.rules.server import PrimaryRecord
-from watchdog.resources.postgresql.rules.synchronous import CommitPolicy, SynchronousStandbys
+from watchdog.resources.postgresql.rules.synchronous import (
+    FIRST_COMMITS,
+    CommitPolicy,
+    SynchronousStandbys,
+)
 
 TORN_RECORD_MAX: Final = 16 << 20
 """The most WAL, in bytes, that a restarted primary may lack and still count as intact. A crash
@@ -118,6 +122,9 @@ class CandidateChoice(NamedTuple):
     transfer: tuple[Candidate, str] | None = None
     """A WAL transfer that must precede the promotion: (the standby that has the most WAL but should
     not be promoted, the node that should fetch that WAL)."""
+    assumes_policy: bool = False
+    """A `lost` of 0 covers only the commits that obeyed the last known synchronous policy. Nothing
+    shows whether an absent primary made others."""
 
 
 def choose(
@@ -142,9 +149,11 @@ def choose(
     if own and (not own.position or own.position + TORN_RECORD_MAX >= max(end, last.position)):
         # An unconfirmed primary in between may have accepted asynchronous commits.
         unpromoted = {a.node for a in ours if not (a.is_fork or _profile(a).promoted_in)}
-        is_lossless = last.is_synchronous or unpromoted >= {*members}
+        is_only_writer = unpromoted >= {*members}
+        is_lossless = last.is_synchronous or is_only_writer
         is_lossless &= not own.position or end >= last.position
-        return _with_last_primary(own, on_timeline, 0 if is_lossless else None)
+        chosen = _with_last_primary(own, on_timeline, 0 if is_lossless else None)
+        return chosen._replace(assumes_policy=chosen.lost == 0 and not is_only_writer)
     promoted = [a for a in ours if a.is_fork and _profile(a).promoted_in]
     latest = max(promoted, key=lambda answer: _profile(answer).promoted_in, default=None)
     if latest and _must_lead(latest, record, end):
@@ -175,7 +184,8 @@ def choose(
     # Without synchronous commits, a lag of 0 proves nothing: the primary's last report of its
     # position may be a second old.
     is_known = lag > 0 or (bool(last.policies) and last.is_synchronous)
-    return _best_of(on_timeline, lag if is_known else None)
+    chosen = _best_of(on_timeline, lag if is_known else None)
+    return chosen._replace(assumes_policy=chosen.lost == 0)
 
 
 def _awaited_after_restart(
@@ -194,7 +204,8 @@ def _awaited_after_restart(
         return []
     if own is not None:
         is_short = 0 < own.position < max(end, last.replicated)
-        return _missing(answers, last, members) if is_short else []
+        missing = _missing(answers, last, members) if is_short else []
+        return [name for name in missing if name != FIRST_COMMITS]  # no other server has those
     if not 0 < end < last.replicated or any(one.node == last.record.node for one in answers):
         return []
     current = [answer for answer in answers if answer.is_fork or not _profile(answer).may_be_stale]

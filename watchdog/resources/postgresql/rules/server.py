@@ -183,6 +183,12 @@ class ServerState(NamedTuple):
     """`synchronous_standby_names` is set, but this poll does not show that commits obey it."""
     is_commit_lowered_in_files: bool = False
     """The server did not answer, and its files set `synchronous_commit` below `on`."""
+    loaded_us: int = 0
+    """When the polled backend last read the configuration, by the server's clock."""
+    checkpointer_us: int = 0
+    """When the checkpointer started, or -1 if it has not; 0 unless `start_window` applies."""
+    has_checkpointer_run: bool = False
+    """This poll shows that this checkpointer has read the standby list at least once."""
 
     @property
     def extent(self) -> WalExtent:
@@ -305,6 +311,12 @@ class KeeperRecord(NamedTuple):
     """When they last reported, the other servers' keepers would not promote an outdated standby."""
     declared_off: tuple[str, ...] = ()
     """`ClusterView.declared_off` when the local primary last served."""
+    far_ahead_at: int = 0
+    """The recorded primary's position, while more than `lag_max_mib` of its WAL is unconfirmed."""
+    list_proven_us: int = 0
+    """A `ServerState.loaded_us` with which the local standby's list was in effect; 0 if none."""
+    checkpointer_us: int = 0
+    """The last `ServerState.checkpointer_us` whose start `policy` allows for."""
 
 
 def describe_record(record: PrimaryRecord | None) -> str:

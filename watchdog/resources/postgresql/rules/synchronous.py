@@ -118,6 +118,10 @@ def covering(lists: Iterable[str]) -> str:
     return managed(min(one.need for one in parsed), {name for one in parsed for name in one.names})
 
 
+FIRST_COMMITS: Final = "a standby that has caught up"
+"""A name that no standby has; see `machine.start_window`."""
+
+
 class ListPhase(Enum):
     NONE = auto()
     """The list is empty or unknown."""

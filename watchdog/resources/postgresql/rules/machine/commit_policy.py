@@ -13,6 +13,7 @@ also covers the settings in those files, and the report of a crash already carri
 from typing import NamedTuple
 
 from watchdog.resources.postgresql.rules import synchronous
+from watchdog.resources.postgresql.rules.machine import start_window
 from watchdog.resources.postgresql.rules.machine.view import KeeperView
 from watchdog.resources.postgresql.rules.server import PrimaryRecord, ServerState, is_same
 from watchdog.resources.postgresql.rules.synchronous import CommitPolicy
@@ -32,8 +33,10 @@ def updated(barrier: PolicyBarrier | None, view: KeeperView) -> PolicyBarrier | 
 
 def with_files(view: KeeperView, server: ServerState) -> KeeperView:
     record, names = view.stored.record, server.names_in_files
-    if record is None or record.node != view.node or server.is_known:
+    if record is None or record.node != view.node:
         return view._replace(unpolled_lists=frozenset())
+    if server.is_known:
+        return view._replace(unpolled_lists=start_window.lists(view, server))
     if server.is_commit_lowered_in_files and view.policy.is_synchronous:
         view = view._replace(unpolled_lists=view.unpolled_lists | {""})  # it acts like no list
     if names is None or names == view.policy.names:

@@ -4,9 +4,10 @@ Commits do not read that setting. They obey a flag in shared memory, "the list i
 only the checkpointer updates. It ignores a reload during a fast or late checkpoint, and while it
 syncs files. So a list that may have been empty counts only with one of these proofs:
 
-- The server has started with it.
+- The server has started with it. Old minor releases need more: see `start_window`.
 - A commit waits for a standby.
 - A CHECKPOINT has returned that was requested after the reload.
+- A standby has not reloaded since an earlier keeper process had a proof.
 
 A change between two lists needs no proof. The flag stays set, and a WAL sender handles a reload
 before it sends more WAL.
@@ -15,6 +16,8 @@ A proof is outdated if the list is cleared and restored between two polls. The p
 position still limits the loss then. Where it cannot reach the standby of a pair, a commit tests the
 list again. Only one that does not wait revokes the proof, so an ordinary reload has no effect.
 """
+
+from typing import Final
 
 from watchdog.resources.postgresql.rules.actions import Action, OverrideStandbys, Promote
 from watchdog.resources.postgresql.rules.machine.events import (
@@ -29,12 +32,28 @@ from watchdog.resources.postgresql.rules.machine.view import KeeperView
 from watchdog.resources.postgresql.rules.server import KeeperRecord, ServerRole, ServerState
 from watchdog.resources.postgresql.rules.synchronous import ListEffect, ListPhase
 
+RELOAD_LAG_US: Final = 10_000_000
+"""An open session reloads at its next poll, so a new one shows a slightly earlier time. A larger
+difference may mean that the clock was set back."""
+
 
 def recovered(stored: KeeperRecord, node: str) -> ListEffect:
     """A primary stores a synchronous policy only after a proof."""
     is_own = stored.record is not None and stored.record.node == node
     is_proven = is_own and stored.policy is not None and stored.policy.is_synchronous
     return ListEffect(ListPhase.EFFECTIVE if is_proven else ListPhase.NONE)
+
+
+def to_store(view: KeeperView) -> int:
+    """A change of primary reloads the server too, but must not wait for this write."""
+    is_steady = view.is_standby and view.is_led and view.awaited_position is None
+    is_due = is_steady and view.list_effect.is_effective and not _is_stored(view.server, view)
+    return view.server.loaded_us if is_due else view.stored.list_proven_us
+
+
+def _is_stored(server: ServerState, view: KeeperView) -> bool:
+    is_unchanged = 0 < server.loaded_us <= view.stored.list_proven_us
+    return is_unchanged and view.stored.list_proven_us - server.loaded_us <= RELOAD_LAG_US
 
 
 def after(event: Event, view: KeeperView, running: Action | None) -> ListEffect:
@@ -77,5 +96,7 @@ def _polled(server: ServerState, view: KeeperView, running: Action | None) -> Li
     is_promoted = isinstance(running, Promote) and server.role is ServerRole.PRIMARY
     if is_promoted and not begins_in_fallback(view):
         return ListPhase.EFFECTIVE  # the action has waited for a proof
+    if server.role is ServerRole.STANDBY and _is_stored(server, view):
+        return ListPhase.EFFECTIVE
     is_proven = phase in (ListPhase.APPLIED, ListPhase.EFFECTIVE) or not server.lacks_list_proof
     return ListPhase.EFFECTIVE if is_proven else ListPhase.PENDING

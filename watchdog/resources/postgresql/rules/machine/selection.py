@@ -339,15 +339,16 @@ def due_promotion(state: KeeperState) -> Promote | None:
         if (record := view.last_record) and _unlock_blocker(state, record):
             return None
         # In an epoch in between, another standby may have accepted asynchronous commits.
-        is_lossless = epoch == view.cluster.inherited + 1 or view.policy.is_synchronous
+        is_next = epoch == view.cluster.inherited + 1
+        lost = 0 if is_next or view.policy.is_synchronous else None
         why = "it has all that the last primary has written"
-        return Promote(epoch, why, 0 if is_lossless else None, _standby_names(state))
+        return Promote(epoch, why, lost, _standby_names(state), assumes_policy=not is_next)
     chosen = choice(state) if detached and detached.epoch == epoch else None
     if chosen is None or chosen.node != view.node:
         return None
     # If the server's last promotion was never confirmed, that promotion's loss takes effect now.
     lost = None if is_fork(view.server, view.stored) else chosen.lost
-    return Promote(epoch, chosen.why, lost, _standby_names(state))
+    return Promote(epoch, chosen.why, lost, _standby_names(state), chosen.assumes_policy)
 
 
 def _standby_names(state: KeeperState) -> str | None:

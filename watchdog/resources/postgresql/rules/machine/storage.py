@@ -7,8 +7,11 @@ from watchdog.resources.postgresql.rules.machine import (
     eligibility,
     fallback,
     flush_mark,
+    list_effect,
     phases,
+    primary_position,
     replay,
+    start_window,
 )
 from watchdog.resources.postgresql.rules.machine.state import KeeperState
 from watchdog.resources.postgresql.rules.machine.view import KeeperView
@@ -58,6 +61,19 @@ def wanted_record(state: KeeperState) -> KeeperRecord:
         fallback_no=fallback.number_to_store(view, record, is_alone=is_alone) if record else None,
         is_fallback_obeyed=view.config.is_automatic and fallback.is_obeyed(view),
         declared_off=_declared_off(state, record),
+        far_ahead_at=primary_position.to_store(view, record, declared_in),
+        list_proven_us=list_effect.to_store(view),
+        checkpointer_us=start_window.to_store(view),
+    )
+
+
+def is_routine(stored: KeeperRecord, wanted: KeeperRecord) -> bool:
+    """Return True if only measurements have changed, which are not logged."""
+    return wanted == stored._replace(
+        flushed=wanted.flushed,
+        far_ahead_at=wanted.far_ahead_at,
+        list_proven_us=wanted.list_proven_us,
+        checkpointer_us=wanted.checkpointer_us,
     )
 
 
@@ -151,7 +167,7 @@ def _policy(state: KeeperState, record: PrimaryRecord, *, is_alone: bool) -> Com
     view = state.view
     if is_same(record, view.own_record):
         policy = commit_policy.published(state.barrier, view, record)
-        policy = policy.allowing_for(view.unpolled_lists)
+        policy = policy.allowing_for(view.unpolled_lists | start_window.lists(view, view.server))
         has_fallen_back = is_alone and view.config.may_fall_back and policy.is_synchronous
         return policy_of(policy._replace(waits=False) if has_fallen_back else policy)
     payload = view.payloads.get(record.node)

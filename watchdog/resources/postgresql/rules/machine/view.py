@@ -82,7 +82,8 @@ class KeeperView(NamedTuple):
     is_reached_outdated: bool = False
     """The primary kept running while its keeper could not measure it, so any lag is possible."""
     unpolled_lists: frozenset[str] = frozenset()
-    """The new standby lists that the local primary's files have had since it last answered."""
+    """The new standby lists that the local primary's files have had since it last answered, and
+    those of `start_window`."""
     list_effect: ListEffect = ListEffect()
 
     @property

@@ -46,7 +46,7 @@ def test_more_wal_on_an_older_timeline_does_not_count() -> None:
 def test_the_last_primary_is_chosen_again_after_an_outage_of_all_nodes() -> None:
     """It has every commit that it has acknowledged."""
     found = choose([answer("b", 10), answer("a", 10)], LastPrimary(A_WROTE, ONE_OF_ALL), NAMES)
-    assert found == CandidateChoice("a", "it was the last primary", 0)
+    assert found == CandidateChoice("a", "it was the last primary", 0, assumes_policy=True)
 
 
 @pytest.mark.parametrize(
@@ -87,7 +87,7 @@ def test_an_absent_standby_is_awaited_by_its_application_name() -> None:
     policy = CommitPolicy("ANY 1 (one, two)", application_name="one").with_members(names, [])
     last, members = LastPrimary(A_WROTE, policies=[policy]), ["a", *names]
     assert choose([answer("b", 10)], last, members).why.startswith("waits for c or a")
-    assert choose([answer("b", 10), answer("c", 9)], last, members)[::2] == ("b", 0)
+    assert choose([answer("b", 10), answer("c", 9)], last, members)[::2] == ("b", 0, True)
 
 
 @pytest.mark.parametrize(("senders", "lost"), [("bc", 0), ("bx", None), ("bcc", None)])

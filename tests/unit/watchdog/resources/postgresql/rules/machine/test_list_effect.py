@@ -21,7 +21,13 @@ from tests.unit.watchdog.resources.postgresql.rules.machine.test_pair_primary im
     CAUGHT_UP,
 )
 from watchdog.resources.postgresql.rules.actions import ListTest, OverrideStandbys
-from watchdog.resources.postgresql.rules.machine import events, list_effect, phases, schedule
+from watchdog.resources.postgresql.rules.machine import (
+    events,
+    list_effect,
+    phases,
+    schedule,
+    storage,
+)
 from watchdog.resources.postgresql.rules.machine.state import RunningAction
 from watchdog.resources.postgresql.rules.machine.step import step
 from watchdog.resources.postgresql.rules.server import KeeperRecord, ServerRole, ServerState
@@ -173,3 +179,47 @@ def test_only_a_hold_is_tested_with_a_commit_and_frequent_polls(state, test):
 def test_a_proven_list_is_tested_again_when_only_it_limits_the_loss(changes, is_due):
     test = schedule.due_list_test(vary(AHEAD, list_effect=EFFECTIVE, **changes))
     assert test == (ListTest(0, by_commit=True) if is_due else None)
+
+
+@cases(
+    ("role", "loaded_s", "is_effective"),
+    same_session=(ServerRole.STANDBY, 100, True),
+    new_session=(ServerRole.STANDBY, 99, True),
+    reloaded=(ServerRole.STANDBY, 101, False),
+    clock_was_set_back=(ServerRole.STANDBY, 50, False),
+    promoted=(ServerRole.PRIMARY, 100, False),
+)
+def test_the_stored_proof_of_a_standby_lasts_until_a_reload(role, loaded_s, is_effective):
+    poll = SHOWN._replace(role=role, loaded_us=loaded_s * 10**6)
+    state = after(standby(list_proven_us=100 * 10**6), poll)
+    assert state.view.list_effect.is_effective == is_effective
+
+
+STARTED = OBEYED._replace(checkpointer_us=7)
+WORKING = STARTED._replace(has_checkpointer_run=True)
+
+
+@cases(
+    ("polls", "is_awaited"),
+    fixed_release=([OBEYED], False),
+    checkpointer_has_not_run=([STARTED] * 3, True),
+    position_may_predate_it=([WORKING], True),
+    standby_is_behind=([WORKING, WORKING._replace(position=POSITION + 1)], True),
+    standby_has_caught_up=([WORKING, STARTED], False),
+    crash_recovery=([WORKING, WORKING, WORKING._replace(checkpointer_us=8)], True),
+)
+def test_an_old_minor_release_is_awaited_until_its_first_commits_are_replicated(polls, is_awaited):
+    assert bool(stored_after(leader(policy=SYNCHRONOUS), polls).earlier) == is_awaited
+
+
+@cases(
+    ("changes", "is_stored"),
+    beyond_the_limit=({}, True),
+    at_the_limit=({"lag_max": 10}, False),
+    no_limit=({"lag_max": None}, False),
+    asynchronous=({"policy": CommitPolicy()}, False),
+    declared=({"a": {"declared_in": RECORD.epoch}}, False),
+)
+def test_only_a_position_that_may_bar_a_failover_is_stored(changes, is_stored):
+    state = standby(policy=SYNCHRONOUS, lag_max=9, reached=POSITION, replicated=POSITION - 10)
+    assert storage.wanted_record(vary(state, **changes)).far_ahead_at == POSITION * is_stored

@@ -347,6 +347,16 @@ def test_a_promotion_reports_no_loss_only_with_a_proof(state, lost):
 
 
 @cases(
+    ("state", "is_assumed"),
+    switchover=(successor(policy=SYNCHRONOUS), False),
+    epoch_in_between=(successor(epoch=NEXT + 1, policy=SYNCHRONOUS), True),
+    failover=(elected(policy=SYNCHRONOUS), True),
+)
+def test_only_the_end_of_the_wal_rules_out_commits_that_did_not_wait(state, is_assumed):
+    assert selection.due_promotion(state).assumes_policy == is_assumed
+
+
+@cases(
     ("state", "names"),
     node_names=(successor(policy=SYNCHRONOUS), 'ANY 1 ("a", c)'),
     application_names=(

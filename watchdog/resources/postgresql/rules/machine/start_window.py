@@ -1,0 +1,32 @@
+"""Keeps a failover from losing the first commits after a start of an old minor release.
+
+Before May 2025, commits ignore the standby list from a start or crash recovery until the new
+checkpointer has read it. A promotion waits for that, but a server that starts as a primary cannot.
+So its policy lists a standby that never answers, which makes a failover wait for the primary.
+
+The keeper stores a checkpointer once it has been seen at work, together with that policy.
+`commit_policy` then keeps the list until the standbys have flushed a later position.
+"""
+
+from watchdog.resources.postgresql.rules.machine.view import KeeperView
+from watchdog.resources.postgresql.rules.server import ServerRole, ServerState
+from watchdog.resources.postgresql.rules.synchronous import FIRST_COMMITS, identifier
+
+
+def lists(view: KeeperView, server: ServerState) -> frozenset[str]:
+    """Return the additional standby lists that the policy of `server` must allow for."""
+    is_new = server.checkpointer_us not in (0, view.stored.checkpointer_us)
+    is_exposed = is_new and server.role is ServerRole.PRIMARY and server.policy.is_synchronous
+    return frozenset([identifier(FIRST_COMMITS)] if is_exposed and view.config.is_automatic else [])
+
+
+def to_store(view: KeeperView) -> int:
+    is_covered = (
+        view.server.has_checkpointer_run and lists(view, view.server) <= view.unpolled_lists
+    )
+    return view.server.checkpointer_us if is_covered else view.stored.checkpointer_us
+
+
+def known_checkpointer_us(view: KeeperView) -> int | None:
+    """Return the last checkpointer that was seen at work; None if the release has no window."""
+    return to_store(view) if view.server.checkpointer_us else None
