@@ -2,7 +2,9 @@
 
 import fcntl
 import os
+import shutil
 import signal
+import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 
@@ -12,11 +14,12 @@ from tests.system.postgresql.test_admin import ROWS, diverged
 from tests.system.postgresql.test_cluster import site, wait_for_insert
 from watchdog.guardian.directories import GUARDIAN_LOCK
 from watchdog.resources.postgresql import postmaster
-from watchdog.resources.postgresql.admin import clone
+from watchdog.resources.postgresql.admin import clone, rewind_mark
 from watchdog.resources.postgresql.admin.installation import ADOPTION_FILE, AdoptionFile
 from watchdog.resources.postgresql.admin.permit import LockByte, PermitIssuer
 from watchdog.resources.postgresql.admin.rejoin import finish_interrupted
-from watchdog.resources.postgresql.markers import STANDBY_SIGNAL, is_being_restored
+from watchdog.resources.postgresql.markers import STANDBY_SIGNAL, is_being_restored, origin_of
+from watchdog.resources.postgresql.rules.server import ServerRole, ServerState
 from watchdog.system.slot_format import KEEPER_STATE
 
 AFTER = """
@@ -39,7 +42,7 @@ STUCK_REWIND = """
 from watchdog.resources.postgresql.admin import commands
 def stuck(*argv, original=commands.run_while_progressing, **options):
     if argv[0].endswith("pg_rewind") and "--dry-run" not in argv:
-        argv = "sh", "-c", ": >PG_VERSION; : >global/pg_control; exec sleep 20"
+        argv = "sh", "-c", ": >PG_VERSION; : >global/pg_control; {}"
     original(*argv, **options)
 commands.run_while_progressing = stuck
 """
@@ -50,14 +53,16 @@ commands.run_while_progressing = stuck
 def guardian(servers):
     """Like one of version 0.5.0, it does not pass its pid."""
     with (servers.folder / GUARDIAN_LOCK).open("w") as file:
+        os.fchmod(file.fileno(), 0o644)
         fcntl.flock(file, fcntl.LOCK_EX)
         yield
 
 
 @contextmanager
-def keeper(servers):
+def keeper(servers, lease_ms=600_000):
     with guardian(servers), (servers.folder / KEEPER_STATE).open("w+") as file:
-        permits = PermitIssuer(file.fileno())
+        permits = PermitIssuer(file.fileno(), lambda: lease_ms)
+        permits.send_heartbeat()
         permits.hold(LockByte.KEEPER)
         permits.hold(LockByte.PERMIT)
         yield permits
@@ -131,12 +136,43 @@ def test_a_cancelled_job_leaves_a_standby_running(make_servers):
     assert postmaster.find(servers.data("a")).pid == server.pid
 
 
-def test_a_rewind_ends_with_an_older_guardian_and_hides_no_restore(make_servers):
+def test_a_rewind_that_has_begun_is_finished_without_the_daemon(make_servers):
+    servers = make_servers("", "-k")
+    diverged(servers)
+    prelude = AFTER.format("local_wal.LocalWal.preserving", EXIT)
+    assert "has exited" in servers.work("rejoin", "a", "b", "rewind", prelude)
+    assert postmaster.find(servers.data("a")) is None
+    assert servers.work("rejoin", "a", "b", "rewind") == ""
+    servers.wait("a", ROWS, "1 3")
+
+
+def test_a_cold_copy_ends_a_rewind_and_is_not_taken_for_its_remains(make_servers):
+    servers = make_servers("", "-k")
+    diverged(servers)
+    data, cold = servers.data("a"), servers.folder / "cold"
+    subprocess.run(["cp", "-a", data, cold], check=True)
+    with ThreadPoolExecutor() as pool:
+        prelude = STUCK_REWIND.format("exec sleep 600")
+        job = pool.submit(servers.work, "rejoin", "a", "b", prelude=prelude)
+        wait("the rewind", lambda: not (data / "global/pg_control").stat().st_size)
+        shutil.rmtree(data)
+        cold.rename(data)
+    assert "restore it again" in job.result()
+    assert clone.node_files_backup(data).exists()  # as after a power loss
+    finish_interrupted(data, None)
+    assert origin_of(data, ServerState(ServerRole.ABSENT)).starts_as_primary
+    assert servers.work("declare", "a") == servers.work("adopt", "a") == ""
+    assert servers.ask("a", ROWS) == "1 2"
+    assert not rewind_mark.is_replaced(data)
+
+
+def test_a_failed_rewind_ends_with_an_older_guardian_and_hides_no_restore(make_servers):
     servers = make_servers("", "-k")
     diverged(servers)
     data = servers.data("a")
     with ThreadPoolExecutor() as pool, guardian(servers):
-        job = pool.submit(servers.work, "rejoin", "a", "b", prelude=STUCK_REWIND)
+        prelude = STUCK_REWIND.format(f"flock -s {servers.folder / GUARDIAN_LOCK} false")
+        job = pool.submit(servers.work, "rejoin", "a", "b", prelude=prelude)
         wait("the rewind", lambda: not (data / "global/pg_control").stat().st_size)
     assert "cancelled" in job.result()
     assert not clone.node_files_backup(data).exists()
@@ -153,6 +189,9 @@ def test_a_declared_primary_is_guarded_by_its_job_until_it_is_bound(make_servers
     data, started = servers.data("a"), servers.folder / "a/started"
     prelude = AFTER.format("lifecycle.start", f"open('{started}', 'w').close()")
     servers.stop("a")
+    with keeper(servers, lease_ms=0):
+        assert "does not respond" in servers.work("declare", "a")
+    assert postmaster.find(data) is None
     for is_bound in (False, True):
         with ThreadPoolExecutor() as pool, keeper(servers) as permits:
             job = pool.submit(servers.work, "declare", "a", prelude=prelude)

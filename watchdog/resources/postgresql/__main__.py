@@ -61,7 +61,7 @@ def _create(context: ManagerContext, *, binds_promotions: bool) -> Keeper:
     background: list[BackgroundTask] = []
     if node.postgresql.takes_over:
         saved_wal = DivergedWalLog(Path(data), log)
-        permits = PermitIssuer(state_fd)
+        permits = PermitIssuer(state_fd, lambda: state.lease_ms)
         admin = AdminRequests(guard, node.run_dir, permits, servers.for_guardian, saved_wal.update)
         registration = PostmasterRegistration(
             Path(data),

@@ -308,6 +308,7 @@ class Keeper:
         self._state.vips = [vip.address for vip in plan.vips]
         self._state.database_vips = [] if plan.vip_probes else self._state.vips
         self._state.configured = plan.node.file_members
+        self._state.lease_ms = plan.timing.soft_ns // MS
         node, promise_ms = plan.node, plan.timing.promise_ns // MS
         timeout_ms = node.fence.timeout_ms if node.fence else 0
         self._step(events.TimesChanged(TakeoverTimes(promise_ms, node.fence_delay_ms, timeout_ms)))

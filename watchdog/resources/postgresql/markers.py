@@ -28,7 +28,7 @@ from typing import Final
 
 from watchdog.observation import Unknown, UnknownError
 from watchdog.resources.postgresql import files, postmaster
-from watchdog.resources.postgresql.admin import durable
+from watchdog.resources.postgresql.admin import durable, rewind_mark
 from watchdog.resources.postgresql.postmaster import LAST_START
 from watchdog.resources.postgresql.rules.control_data import CONTROL_FILE, IN_PRODUCTION
 from watchdog.resources.postgresql.rules.server import (
@@ -243,8 +243,9 @@ def _stopped(data: Path) -> tuple[WalExtent, bool]:
 
 
 def is_restored_backup(data: Path) -> bool:
-    """Return True for a base backup without `standby.signal`, which no rewind leaves behind."""
-    return _backup_start(data, files.BACKUP_LABEL) > 0 and not (data / STANDBY_SIGNAL).exists()
+    """Return True for data without `standby.signal` that no rewind can have left behind."""
+    is_foreign = _backup_start(data, files.BACKUP_LABEL) > 0 or rewind_mark.is_replaced(data)
+    return is_foreign and not (data / STANDBY_SIGNAL).exists()
 
 
 def _is_standby(data: Path) -> bool:

@@ -77,6 +77,7 @@ class AdminRequests:
             handover = group.create_task(self._hand_over(binding))
             try:
                 while is_permitted and not reply.done():
+                    self._permits.send_heartbeat()
                     await asyncio.wait([reply], timeout=PERMIT_POLL_S)
                     is_permitted = is_wanted()
             finally:

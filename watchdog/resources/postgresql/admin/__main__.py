@@ -61,7 +61,7 @@ class AdminJob:
             return
         granted = permit.JobPermit(Path(options.state).parent)
         # Even a late adoption must keep the next boot from starting a primary.
-        with permit.enforcing(None if options.work == "adopt" else granted):
+        with permit.enforcing(None if options.work == "adopt" else granted.require):
             permit.require()
             self._work_on_data(granted)
 
@@ -128,8 +128,9 @@ class AdminJob:
         lifecycle.mark_standby(instance.data)  # this lifts the lock on starts
         (instance.data / markers.STANDBY_SIGNAL).unlink()
         try:
-            self._start_as_primary(instance)
-            _await_binding(instance.data, granted)
+            with permit.enforcing(lambda: granted.require_for_primary(instance.data)):
+                self._start_as_primary(instance)
+                _await_binding(instance.data, granted)
         except (permit.JobCancelledError, OSError):
             lifecycle.stop(instance.data)
             raise

@@ -26,7 +26,14 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from watchdog.resources.postgresql import files, markers, volumes, wal_files
-from watchdog.resources.postgresql.admin import completeness, durable, kept_files, lifecycle
+from watchdog.resources.postgresql.admin import (
+    completeness,
+    durable,
+    kept_files,
+    lifecycle,
+    permit,
+    rewind_mark,
+)
 from watchdog.resources.postgresql.admin.commands import AdminError
 from watchdog.resources.postgresql.admin.installation import Installation
 from watchdog.resources.postgresql.admin.source import SourceServer
@@ -112,6 +119,7 @@ def node_files_backup(data: Path) -> Path:
 def save_node_files(instance: Installation) -> None:
     """Back up the node's configuration, keys and logs, and make them safe to overwrite."""
     instance.make_workspace()
+    rewind_mark.add(instance.data)
     backup = node_files_backup(instance.data)
     own = [instance.data / name for name in sorted(node_file_names(instance))]
     logs = instance.data / _entry_of(instance, "log_directory")
@@ -128,6 +136,7 @@ def save_node_files(instance: Installation) -> None:
     finally:
         durable.remove(unfinished)
     for entry in own:
+        permit.require()
         (durable.remove if entry == moved else _make_plain)(entry)
 
 
@@ -180,6 +189,7 @@ def discard_node_files(data: Path) -> None:
     if backup.exists():
         durable.rename(backup, backup.with_suffix(".tmp"))
         durable.remove(backup.with_suffix(".tmp"))
+    rewind_mark.remove(data)
 
 
 # --- tablespaces and free space
@@ -496,6 +506,7 @@ class BaseBackup:
         kept_files.before_swap(self._instance, data / NEW, replaced, self._lacking)
         rows = [(path, content, modes.get(path, ANY_MODE)) for path, content in writes.items()]
         durable.write(data / WRITES, json.dumps(rows, default=str), 0o600)
+        permit.require()
         durable.write(data / JOURNAL, json.dumps(renames, default=str))
 
 

@@ -364,7 +364,7 @@ def start(instance: Installation, unit: str, overrides: Mapping[str, str]) -> No
             override_settings(instance, {})
             wait_until_up(instance, UP_S)
             if unit and postmaster.is_up(instance.data):
-                launcher.has_exited(EXIT_S)  # so that systemd knows the unit's main process
+                launcher.wait_while_permitted(EXIT_S)  # systemd then knows the unit's main process
     except permit.JobCancelledError:
         override_settings(instance, {})
         raise

@@ -5,7 +5,8 @@ recognized. So a job needs a *permit*: a lock that the keeper holds on one byte 
 The kernel releases it when the keeper dies, and guardians of every version pass that file.
 
 A job checks its permit while it waits for a PostgreSQL program, and before each step that changes
-the data. Without it, the job kills its programs, undoes its preparations, and exits.
+the data. Without it, the job kills its programs, undoes its preparations, and exits. Only a
+`pg_rewind` that is writing continues, because killing it would destroy the data.
 
 The guardian's own jobs have no keeper, and a keeper up to version 0.5.0 holds no lock. Those jobs
 are permitted for as long as the guardian runs.
@@ -14,7 +15,7 @@ are permitted for as long as the guardian runs.
 import fcntl
 import os
 import struct
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from enum import IntEnum
@@ -23,8 +24,12 @@ from typing import Final
 
 from watchdog.resources.postgresql import postmaster
 from watchdog.system.slot_format import KEEPER_STATE
+from watchdog.timing import clock
 
 GUARDIAN_LOCK: Final = "guardian.lock"
+CANCELLED: Final = (
+    "the job was cancelled, because the daemon has exited, is paused or has lost its lease"
+)
 _FLOCK: Final = struct.Struct("hhqqi4x")
 
 
@@ -34,6 +39,9 @@ class LockByte(IntEnum):
     PERMIT = 1
     BOUND = 2
     """The job need no longer guard the primary that it has started."""
+    HEARTBEAT = 3
+    """The start of a range with one byte per millisecond of the clock. The keeper keeps extending
+    its lock into the future, so the present byte is unlocked if the keeper is frozen."""
 
 
 class JobCancelledError(Exception):
@@ -43,8 +51,13 @@ class JobCancelledError(Exception):
 class PermitIssuer:
     """The keeper's side. Its process must never close a descriptor of the state file."""
 
-    def __init__(self, state_fd: int) -> None:
+    def __init__(self, state_fd: int, lease_ms: Callable[[], int]) -> None:
         self._fd = state_fd
+        self._lease_ms = lease_ms
+
+    def send_heartbeat(self) -> None:
+        until_ms = clock.now_ms() + self._lease_ms()
+        fcntl.lockf(self._fd, fcntl.LOCK_SH | fcntl.LOCK_NB, until_ms, LockByte.HEARTBEAT)
 
     def hold(self, byte: LockByte) -> None:
         fcntl.lockf(self._fd, fcntl.LOCK_SH | fcntl.LOCK_NB, 1, byte)
@@ -77,10 +90,21 @@ class JobPermit:
         self._is_valid = self._is_valid and holder == self._keeper_pid and self._has_guardian()
         return self._is_valid
 
+    def require(self) -> None:
+        if not self.is_valid():
+            raise JobCancelledError(CANCELLED)
+
+    def require_for_primary(self, data: Path) -> None:
+        """A frozen keeper keeps its locks, so an unbound primary also needs its heartbeat."""
+        self.require()
+        is_frozen = self.has_issuer and self._holder(LockByte.HEARTBEAT + clock.now_ms()) is None
+        if is_frozen and not self.is_server_bound() and postmaster.is_up(data):
+            raise JobCancelledError("the daemon does not respond, so the server was stopped")
+
     def is_server_bound(self) -> bool:
         return self._holder(LockByte.BOUND) is not None
 
-    def _holder(self, byte: LockByte) -> int | None:
+    def _holder(self, byte: int) -> int | None:
         if self._keeper_fd is None:
             return None
         wanted = _FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, byte, 1, 0)
@@ -107,13 +131,13 @@ def _open(file: Path) -> int | None:
         return None
 
 
-_enforced: Final[ContextVar[JobPermit | None]] = ContextVar("permit", default=None)
+_enforced: Final[ContextVar[Callable[[], None] | None]] = ContextVar("permit", default=None)
 
 
 @contextmanager
-def enforcing(permit: JobPermit | None) -> Iterator[None]:
-    """Make `require` check `permit`. An operator's command, such as a clone, needs none."""
-    token = _enforced.set(permit)
+def enforcing(check: Callable[[], None] | None) -> Iterator[None]:
+    """Make `require` call `check`. An operator's command, such as a clone, needs none."""
+    token = _enforced.set(check)
     try:
         yield
     finally:
@@ -121,8 +145,6 @@ def enforcing(permit: JobPermit | None) -> Iterator[None]:
 
 
 def require() -> None:
-    permit = _enforced.get()
-    if permit is not None and not permit.is_valid():
-        raise JobCancelledError(
-            "the job was cancelled, because the daemon has exited, is paused or has lost its lease"
-        )
+    """Raise JobCancelledError if the job must end."""
+    if (check := _enforced.get()) is not None:
+        check()

@@ -9,8 +9,8 @@ same database cluster, and to have all its tablespaces.
 If a job is interrupted, the next job finds enough on disk to finish or undo the interrupted step.
 At no moment can the server be started as a primary, or on half-written data.
 
-A job that loses its `permit` kills its rewind or copy. A server may still be used during a copy, so
-that replaces the data only if `pg_control` has not changed.
+A job that loses its `permit` kills its copy, but finishes a rewind unless the data is replaced. A
+server may be used during a copy, so that replaces the data only if `pg_control` has not changed.
 """
 
 import json
@@ -31,6 +31,7 @@ from watchdog.resources.postgresql.admin import (
     lifecycle,
     local_wal,
     permit,
+    rewind_mark,
     source,
     trigger_file,
 )
@@ -82,6 +83,7 @@ def finish_interrupted(data: Path, state: AdoptionFile) -> None:
             return
         lifecycle.mark_standby(data)
         clone.restore_node_files(data)
+    rewind_mark.remove(data)
     if clone.is_staged(data):
         clone.install(data, lambda: state.update(half_done=""))
     if not state.changes.half_done:
@@ -118,8 +120,9 @@ def _keeping_identity(data: Path) -> Iterator[None]:
         yield
     finally:
         for file, content in saved.items():
-            if file.exists() and not file.stat().st_size:
-                durable.write(file, content)
+            if file.exists() and not file.stat().st_size and not rewind_mark.is_replaced(data):
+                file.write_bytes(content)  # in place, which keeps the mark
+                durable.sync(file)
 
 
 class DataRebuild:
@@ -153,6 +156,8 @@ class DataRebuild:
         self._source.require_unreplaced()
         permit.require()
         lifecycle.stop(instance.data)
+        permit.require()
+        clone.restore_node_files(instance.data)  # left beside a restore that is now discarded
         # A restarted keeper knows nothing of this job, and may have promoted the server until now.
         self._source.require_unreplaced()
         if cause.diverged_at is not None:
@@ -170,16 +175,17 @@ class DataRebuild:
                 if _raw_control(instance.data) != control:
                     raise AdminError("the data was used or replaced during the copy, so it is kept")
                 permit.require()
-                self._commit(backup)
+                self._commit(backup, control)
         except AdminError as error:
             raise AdminError(f"{error} (and no pg_rewind: {obstacle})") from None
         finish_interrupted(instance.data, self._state)
 
-    def _commit(self, backup: clone.BaseBackup) -> None:
+    def _commit(self, backup: clone.BaseBackup, control: bytes | None) -> None:
         try:
             backup.commit({}, {})
         except permit.JobCancelledError:
-            finish_interrupted(self._instance.data, self._state)  # this allows starts again
+            if _raw_control(self._instance.data) == control:
+                finish_interrupted(self._instance.data, self._state)  # this allows starts again
             raise
 
     def _report_copy(self, done: int, total: int) -> None:
@@ -233,8 +239,15 @@ class DataRebuild:
         except (AdminError, OSError) as error:
             return str(error)
         finally:
+            self._require_same_data()
             finish_interrupted(self._instance.data, self._state)
         return ""
+
+    def _require_same_data(self) -> None:
+        if rewind_mark.is_replaced(self._instance.data):
+            raise permit.JobCancelledError(
+                "the data was replaced during a rewind, which may have damaged it; restore it again"
+            )
 
     def _rewind(self, fork: int) -> None:
         instance, source, wal = self._instance, self._source, LocalWal(self._instance)
@@ -269,8 +282,13 @@ class DataRebuild:
         volumes.forget_tablespaces(instance.data)  # pg_rewind might delete a stamp first
         permit.require()
         self._state.update(half_done=HALF_DONE)
-        with LocalWal(instance).preserving(fork), _keeping_identity(instance.data):
+        with (
+            permit.enforcing(self._require_same_data),
+            LocalWal(instance).preserving(fork),
+            _keeping_identity(instance.data),
+        ):
             source.transfer("pg_rewind", *args)
+            self._require_same_data()
         local_wal.forget_inherited_ready_files(instance.data)
         self._state.update(half_done="")
         if not (instance.data / BACKUP_LABEL).exists():

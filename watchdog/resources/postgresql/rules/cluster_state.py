@@ -77,6 +77,8 @@ class ClusterState:
         """The response time of the WAL archive, converted into the time of a disk sync, so that a
         slow archive raises the same time limits as a slow disk."""
         self.disk = DiskState()
+        self.lease_ms = 0
+        """How long this node may act as the coordinator without a renewal."""
         self.sync_s = 0.0
         """The seconds that an fsync takes on the cluster's slowest disk; 0 if no disk is slow. Time
         limits grow with this value."""

@@ -13,6 +13,10 @@ from watchdog.resources.postgresql.registration import REPORT, AdminRequests
 
 class FakePermits(set):
     hold = set.add
+    heartbeats = 0
+
+    def send_heartbeat(self):
+        self.heartbeats += 1
 
     def revoke(self):
         self.intersection_update({LockByte.KEEPER})
@@ -84,3 +88,4 @@ def test_a_permit_follows_the_keeper_and_ends_with_its_job(outcome, tmp_path):
     asyncio.run(admin.run("declare", is_wanted=is_wanted, binding=binding))
     assert seen == [LockByte.PERMIT, LockByte.BOUND if outcome == "bound" else LockByte.KEEPER]
     assert permits == {LockByte.KEEPER}
+    assert (permits.heartbeats == 1) == (outcome == "unwanted")

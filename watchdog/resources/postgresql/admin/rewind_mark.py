@@ -1,0 +1,48 @@
+"""Tells the data that a rewind works on from data that an operator has put in its place.
+
+`pg_rewind` deletes marker files, and inode numbers are reused. So the mark is the sticky bit of
+`pg_control`: PostgreSQL writes that file in place, whereas a restore replaces it or sets its mode.
+A file beside the data records that the mark was set, because versions up to 0.5.0 set none.
+
+All functions can raise OSError.
+"""
+
+import stat
+from pathlib import Path
+from typing import Final
+
+from watchdog.resources.postgresql import files
+from watchdog.resources.postgresql.admin import durable
+from watchdog.resources.postgresql.rules.control_data import CONTROL_FILE
+
+RECORD: Final = "rewind-marked"
+
+
+def add(data: Path) -> None:
+    control = data / CONTROL_FILE
+    control.chmod(control.stat().st_mode | stat.S_ISVTX)
+    durable.sync(control)
+    if _is_marked(data):  # a file system may ignore the bit
+        durable.write(files.workspace(data) / RECORD, "")
+
+
+def remove(data: Path) -> None:
+    record, control = files.workspace(data) / RECORD, data / CONTROL_FILE
+    if record.exists():
+        record.unlink()
+        durable.sync(record.parent)
+    if _is_marked(data):
+        control.chmod(control.stat().st_mode & ~stat.S_ISVTX)
+
+
+def is_replaced(data: Path) -> bool:
+    """The record is checked twice, because a rewind may begin or end during this call."""
+    record = files.workspace(data) / RECORD
+    return record.exists() and not _is_marked(data) and record.exists()
+
+
+def _is_marked(data: Path) -> bool:
+    try:
+        return bool((data / CONTROL_FILE).stat().st_mode & stat.S_ISVTX)
+    except FileNotFoundError:
+        return False
