@@ -1,8 +1,12 @@
 """Two nodes with a `two_node` mode: a scripted cluster, or one node with a scripted peer."""
 
+from dataclasses import replace
+
 from tests.scenarios.story import Story
+from tests.unit.watchdog.core.parts import hear
 from tests.unit.watchdog.core.rig import Rig, phase
-from tests.unit.watchdog.core.support import settings
+from tests.unit.watchdog.core.support import READY, fit_parts, record, settings
+from watchdog.core.states import State
 
 
 class Pair:
@@ -39,3 +43,14 @@ def pair_leader(mode: str) -> Rig:
     rig.advance(3000)
     assert (phase(rig), rig.parts.deciding_vote.mode) == ("escalated", mode)
     return rig
+
+
+def pair_parts(mode: str, me: str = "a", **changes):
+    """The components of a standby that has agreed on `mode`, and last heard its peer at READY."""
+    given = settings(me, "ab", two_node=mode, **changes)
+    parts = fit_parts(me, given, replace(record(), two_node=mode))
+    hear(parts, peer=parts.roster.pair_peer, two_node=mode, two_node_stored=True)
+    parts.deciding_vote.expire(READY, has_uplink=True)
+    parts.deciding_vote.update(READY)
+    parts.state.now = State.STANDBY
+    return parts

@@ -1,0 +1,163 @@
+"""Which replies let a node with lost or outdated state vote again, and in which term."""
+
+import pytest
+
+from tests.unit.watchdog.core.parts import hear
+from tests.unit.watchdog.core.support import (
+    OTHER_DIGEST,
+    READY,
+    START,
+    TIMING,
+    fit_parts,
+    parts_of,
+    ready,
+    record,
+    save_all,
+    sent,
+    settings,
+    state_reply,
+)
+from watchdog.conditions.alarms import AlarmName
+from watchdog.core.effects import BLOCKED
+from watchdog.core.messages import StateReply, StateRequest
+
+
+class Recovering:
+    """Node a has lost its state, and has sent its first query at READY."""
+
+    def __init__(self, *, amnesiac=True, ms=0, **changes):
+        self.parts = parts_of(amnesiac=amnesiac, given=settings(**changes))
+        self.rule, self.rid = self.parts.bootstrap, 0
+        self.tick(ms)
+
+    def tick(self, ms):
+        self.rule.tick(ready(ms))
+        requests = sent(self.parts.out.drain(), StateRequest)
+        self.rid = requests[-1][1].rid if requests else self.rid
+        return bool(requests)
+
+    def reply(self, peers, ms=0, **fields):
+        for peer in peers:
+            self.rule.answered(peer, state_reply(self.rid, peer, **fields), ready(ms))
+
+    @property
+    def votes(self):
+        return not self.parts.voter.is_amnesiac
+
+
+def test_replies_under_an_earlier_member_list_do_not_count():
+    node = Recovering()
+    node.reply("b")
+    node.reply("c", digest=OTHER_DIGEST)
+    node.rule.members_changed(READY)
+    assert node.rule.waiting_for() == ["b", "c"]
+    assert node.tick(1)
+    node.rule.force()
+    node.reply("b", 1)
+    assert node.rule.may_form(ready(1))
+    assert not node.votes, "c may lead with any timing"
+
+
+def test_a_peer_with_other_members_blocks_the_recovery_until_it_agrees():
+    node = Recovering()
+    node.reply("c")
+    node.reply("c", digest=OTHER_DIGEST)
+    node.reply("b", 200)
+    assert (node.votes, node.rule.may_form(READY), node.rule.waiting_for()) == (False, False, ["c"])
+    node.reply("c", 200)
+    assert (node.votes, node.rule.may_form(READY)) == (True, False)
+    assert AlarmName.MEMBERS_DIFFER not in node.parts.out.alarms
+
+
+def test_a_longer_promise_is_stored_and_waited_for_before_any_reply_counts():
+    node = Recovering()
+    assert not node.rule.may_form(READY)
+    node.reply("b")
+    node.reply("c", max_promise_ms=5000)
+    assert (node.rule.may_form(READY), node.parts.store.max_promise_ms) == (False, 5000)
+    node.reply("bc", 3000)
+    assert not node.votes
+    node.tick(3000)
+    node.reply("bc", 3000)
+    assert node.votes
+
+
+def test_without_one_peer_only_replies_after_the_longest_lease_count():
+    node = Recovering()
+    node.reply("b", 7750)
+    assert node.tick(7750)
+    node.reply("b", 7949)
+    assert not node.votes, "c gets one interval, because its reply would preserve the term"
+    node.tick(7950)
+    assert node.votes
+    assert node.parts.store.max_promise_ms == TIMING.promise_ms
+
+
+@pytest.mark.parametrize(
+    ("names", "mode", "skips"),
+    [("ab", "manual", True), ("ab", "", False), ("abc", "manual", False)],
+)
+def test_only_a_node_that_may_have_led_alone_skips_terms(names, mode, skips):
+    node = Recovering(names=names, two_node=mode)
+    node.reply(names[1:])
+    assert node.parts.store.term == (node.rule.unix_ms(READY) if skips else 7)
+
+
+@pytest.mark.parametrize("offset_ms", [-2001, -2000, 2000, 2001])
+def test_clocks_may_differ_by_two_seconds(offset_ms):
+    node = Recovering()
+    node.reply("b", wall_ms=node.rule.unix_ms(READY) + offset_ms)
+    assert (AlarmName.WALL_CLOCKS_DIFFER in node.parts.out.alarms) is (abs(offset_ms) > 2000)
+
+
+def test_a_restored_copy_is_not_written_or_trusted_until_the_recovered_term_is_on_disk():
+    node = Recovering(amnesiac=False, ms=-2000)
+    store = node.parts.store
+    store.touch()
+    save_all(node.parts, START)
+    node.reply("b", -2000, remembered_seq=9)
+    store.touch()
+    assert (store.next_save(READY), node.votes, node.rule.is_over) == (None, False, False)
+    node.reply("bc")
+    assert not node.votes
+    node.tick(0)
+    node.reply("bc", term=20)
+    assert (node.votes, node.rule.is_over) == (True, False)
+    save_all(node.parts, READY)
+    assert node.rule.is_over
+
+
+def test_a_late_reply_does_not_accuse_a_recovered_node_of_a_rollback():
+    node = Recovering()
+    node.reply("bcb", remembered_seq=9)
+    assert AlarmName.STATE_ROLLED_BACK not in node.parts.out.alarms
+
+
+def test_an_untrusted_record_is_neither_relied_on_nor_overwritten():
+    store = parts_of(loaded=record(), amnesiac=True).store
+    store.touch()
+    assert (store.holds_term(7), store.next_save(READY)) == (False, None)
+
+
+def test_the_record_number_in_a_query_is_reported_to_the_next_process_of_that_peer():
+    parts = fit_parts()
+    parts.bootstrap.answer("b", StateRequest(1, 9), READY)
+    hear(parts, life=1, hard_ms=5000)
+    parts.bootstrap.answer("b", StateRequest(1, 2), READY)
+    _, reply = sent(parts.out.drain(), StateReply)[-1]
+    assert (reply.remembered_seq, reply.max_promise_ms) == (9, parts.voter.length_ms(5000))
+
+
+@pytest.mark.parametrize(
+    ("term", "epoch", "stored"), [(7, 7, (7, None)), (9, 0, (9, BLOCKED)), (7, 9, (9, BLOCKED))]
+)
+def test_a_new_member_list_applies_after_a_second_sit_out_in_the_highest_term(term, epoch, stored):
+    node = Recovering(amnesiac=False, old_members=(("a", 1), ("b", 1), ("d", 1)))
+    store, node.parts.guardian.last_epoch = node.parts.store, epoch
+    node.reply("b")
+    save_all(node.parts, READY)
+    node.reply("cb", term=term)
+    node.reply("b", 1249)
+    assert not node.votes
+    node.tick(1250)
+    assert (node.votes, store.old_members, (store.term, store.voted_for)) == (True, (), stored)

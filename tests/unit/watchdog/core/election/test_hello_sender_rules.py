@@ -1,0 +1,107 @@
+"""What the status message tells the peers, and which peers get it."""
+
+import pytest
+
+from tests.unit.watchdog.core.parts import ns
+from tests.unit.watchdog.core.support import (
+    READY,
+    fit_parts,
+    inc_of,
+    ready,
+    sent,
+    settings,
+)
+from watchdog.conditions.alarms import AlarmName
+from watchdog.conditions.codes import Code
+from watchdog.core.election.hello_sender import (
+    HelloSender,
+    own_findings,
+    record_fact,
+    record_self_test,
+)
+from watchdog.core.events import (
+    FactReported,
+    SelfTested,
+    VipLinksChanged,
+)
+from watchdog.core.messages import (
+    Hello,
+)
+from watchdog.status.reasons import Reason, ReasonCode
+
+
+def test_the_status_announces_the_features_of_this_version():
+    said = HelloSender(fit_parts()).hello(READY)
+    assert all([said.unwatched, said.history, said.sets_checks, said.tickles, said.rotates])
+    assert not any([said.two_node_stored, said.restarting, said.membership, said.can_succeed])
+
+
+@pytest.mark.parametrize("fact", ["is_connected", "is_off"])
+def test_a_standby_without_an_idle_guardian_offers_neither_to_lead_nor_to_succeed(fact):
+    parts = fit_parts()
+    parts.eligibility.is_waiting = True
+    setattr(parts.guardian, fact, False)
+    said = HelloSender(parts).hello(READY)
+    assert (said.eligible, said.can_succeed) == (False, False)
+
+
+def test_a_node_that_has_resigned_or_is_called_dead_stands_down():
+    resigned, dead = fit_parts(), fit_parts()
+    resigned.eligibility.stand_down(READY)
+    dead.roster.called_dead["a"] = ["b", "c"]
+    assert all(HelloSender(parts).hello(READY).standing_down for parts in (resigned, dead))
+
+
+def test_the_status_goes_to_linked_peers_that_got_no_recent_heartbeat():
+    parts = fit_parts()
+    parts.roster.link_closed("c", inc_of("c"))
+    sender = HelloSender(parts)
+    parts.roster.peers["b"].sent_ns = ns(-100)
+    for ms, peers in ((0, ["b"]), (149, []), (150, ["b"])):
+        sender.tick(ready(ms))
+        assert [peer for peer, _ in sent(parts.out.drain(), Hello)] == peers
+    sender.renew()
+    sender.tick(ready(151))
+    assert (len(sent(parts.out.drain(), Hello)), sender.next_ns) == (1, ns(351))
+
+
+def test_a_lost_vip_interface_is_a_finding_at_once_and_only_once():
+    parts = fit_parts()
+    record_self_test(parts, SelfTested(()))
+    parts.eligibility.vip_links.changed(VipLinksChanged(1, is_missing=False, why="down"), READY)
+    for alarm in ("", "still down"):
+        parts.out.set_alarm(AlarmName.VIP_LINK_DOWN, alarm)
+        assert own_findings(parts, READY) == ((Code.VIP_LINK_DOWN, "down"),)
+
+
+@pytest.mark.parametrize(
+    ("text", "short"),
+    [
+        ("x" * 256, "x" * 256),
+        ("x" * 257, "x" * 252 + " ..."),
+        ("a b " + "x" * 256, "a b ..."),
+        ("a; b " + "x" * 256, "a"),
+    ],
+    ids=["fits", "one word", "words", "clauses"],
+)
+def test_a_long_finding_is_cut_at_the_best_boundary(text, short):
+    parts = fit_parts()
+    record_fact(parts, FactReported("topic", b"1"))
+    parts.self_test = ((Code.VIP_LINK_DOWN, text),)
+    assert own_findings(parts, READY) == ((Code.VIP_LINK_DOWN, short),)
+
+
+@pytest.mark.parametrize(
+    ("wait_ns", "code", "found"),
+    [
+        (1, ReasonCode.POSTGRESQL, [Code.NOT_FOLLOWING]),
+        (0, ReasonCode.POSTGRESQL, []),
+        (1, ReasonCode.VETOED, []),
+    ],
+)
+def test_only_a_standby_that_should_be_promotable_reports_that_it_does_not_follow(
+    wait_ns, code, found
+):
+    parts = fit_parts(given=settings(ready_wait_ns=wait_ns))
+    parts.self_test, parts.eligibility.elsewhere = (), Reason(code, "stopped")
+    assert [code for code, _ in own_findings(parts, READY)] == found
