@@ -11,7 +11,7 @@ JOBS ?= 2
 WORKERS ?= 3
 INPUTS ?= 200000
 MUTANTS ?= 100
-RULES ?= postgresql $(if $(FILES),,services)
+RULES ?= postgresql $(if $(FILES),,services election two-node guardian)
 ARGS ?=
 MARKER ?=
 # Parts of `check` and `test` to omit, such as "mypy simulation".
@@ -198,7 +198,7 @@ planted: $(STAMP) ## plant each known bug; a checker, or a fuzzer, must find it
 	$(PY) -m pytest -q -n $(JOBS) --dist worksteal tests/simulation
 	$(PY) -m pytest -q -p no:randomly tests/fuzz tests/mutation
 
-mutate: $(STAMP) ## test MUTANTS=100 (or all) mutants of the promotion rules; SEED=1 repeats, RULES=services FILES=choice select
+mutate: $(STAMP) ## test MUTANTS=100 (or all) mutants of each set of rules; SEED=1 repeats, RULES=services FILES=choice select
 	for rules in $(RULES); do $(PY) -m tests.mutation --rules $$rules --mutants $(MUTANTS) \
 		$(if $(SEED),--seed $(SEED)) $(ARGS) $(FILES) || exit; done
 

@@ -5,7 +5,7 @@ import shlex
 
 import pytest
 
-from tests.mutation.__main__ import MODULES
+from tests.mutation.rule_sets import RULE_SETS
 from tests.nemesis import __main__ as nemesis
 from tests.simulation import __main__ as simulation
 from tests.suites import plans
@@ -43,5 +43,5 @@ def test_every_kind_of_simulation_runs():
 
 
 def test_all_rules_are_mutated_and_all_versions_of_postgresql_run():
-    assert re.findall(r"RULES=(\w+)", EXTENDED) == list(MODULES)
+    assert re.findall(r"RULES=([\w-]+)", EXTENDED) == list(RULE_SETS)
     assert f"VERSIONS ?= {' '.join(map(str, plans.POSTGRESQL))}\n" in MAKEFILE

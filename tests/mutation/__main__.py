@@ -1,4 +1,4 @@
-"""Run a seeded sample of mutants of the promotion rules against their unit tests.
+"""Run a seeded sample of mutants of one set of rules against its fast tests.
 
 mutmut and Cosmic Ray exchange `and` and `or`, but do not drop one operand, which is what reveals
 an untested guard. mutmut also skips decorated functions, and Cosmic Ray edits the checkout.
@@ -8,7 +8,6 @@ import argparse
 import ast
 import importlib
 import inspect
-import pkgutil
 import random
 import sys
 import tempfile
@@ -18,27 +17,9 @@ from pathlib import Path
 import pytest
 
 from tests.mutation.mutants import Mutant, find
+from tests.mutation.rule_sets import RULE_SETS
 from tests.mutation.runner import Runner
-from watchdog.resources.postgresql.rules import machine
 
-MODULES = {
-    "postgresql": (
-        "choice",
-        *(f"machine.{x.name}" for x in pkgutil.iter_modules(machine.__path__)),
-    ),
-    "services": (
-        "choice",
-        "contact",
-        "drbd",
-        "evidence",
-        "promotion",
-        "rank",
-        "record",
-        "recorder",
-        "released",
-        "survey",
-    ),
-}
 EQUIVALENT = Path("tests/mutation/equivalent.txt")
 SURVIVORS_MAX_PERCENT = 10
 PYTEST = "-qq -s --tb=native --assert=plain -p no:randomly -p no:logging -p no:cacheprovider"
@@ -69,13 +50,14 @@ def main() -> str | int | None:
     parser.add_argument("--seed", type=int, default=random.SystemRandom().randrange(100_000))
     parser.add_argument("--mutants", default="100", help="the size of the sample, or `all`")
     parser.add_argument("--match", default="", help="only mutants whose name contains this text")
-    parser.add_argument("--rules", choices=MODULES, default="postgresql")
-    parser.add_argument("--tests")
+    parser.add_argument("--rules", choices=RULE_SETS, default="postgresql")
+    parser.add_argument("--tests", action="append", help="replaces the tests of the rules")
     parser.add_argument("--package")
     options = parser.parse_args()
-    options.files = options.files or MODULES[options.rules]
-    options.package = options.package or f"watchdog.resources.{options.rules}.rules"
-    options.tests = options.tests or f"tests/unit/watchdog/resources/{options.rules}/rules"
+    rules = RULE_SETS[options.rules]
+    options.files = options.files or rules.modules
+    options.package = options.package or rules.package
+    options.tests = options.tests or rules.tests
 
     modules = [
         f"{options.package}.{dotted.removeprefix(options.package + '.')}"
@@ -88,7 +70,7 @@ def main() -> str | int | None:
     count = len(known) if options.mutants == "all" else min(int(options.mutants), len(known))
     chosen = random.Random(options.seed).sample(range(len(known)), count)
     sample = [known[index] for index in sorted(chosen)]
-    print(f"SEED={options.seed}: {count} of {len(known)} mutants", flush=True)
+    print(f"RULES={options.rules} SEED={options.seed}: {count} of {len(known)} mutants", flush=True)
 
     explanations = read_explanations(EQUIVALENT.read_text())
     survivors: list[Mutant] = []
@@ -100,7 +82,7 @@ def main() -> str | int | None:
         print(f"{mutant.key}\n    {place}, could affect {tests} tests: {why}", flush=True)
 
     with tempfile.TemporaryDirectory() as scratch:
-        arguments = [*PYTEST.split(), "-m", "not slow", f"--basetemp={scratch}/t", options.tests]
+        arguments = [*PYTEST.split(), "-m", "not slow", f"--basetemp={scratch}/t", *options.tests]
         if status := pytest.main(arguments, [Runner(trees, sample, report)]):
             return int(status)
     tried, left = (Counter(each.operator for each in group) for group in (sample, survivors))

@@ -3,6 +3,7 @@
 import platform
 from typing import Final
 
+from tests.mutation.rule_sets import RULE_SETS
 from tests.suites.suite import Mode, Suite
 
 POSTGRESQL: Final = (13, 15, 17, 18)
@@ -64,7 +65,7 @@ NEMESES: Final = {
     "monitors": "--monitors --faults 50",
 }
 EXTENDED: Final = (
-    *(Suite(f"mutate-{name}", f"make mutate RULES={name}") for name in ("postgresql", "services")),
+    *(Suite(f"mutate-{name}", f"make mutate RULES={name}") for name in RULE_SETS),
     Suite("fuzz", "make fuzz"),
     Suite("kernels", "make kernels"),
     Suite("newcomers", "make newcomers"),

@@ -3,6 +3,7 @@
 import pytest
 
 from tests.unit.watchdog.core.parts import ns
+from tests.unit.watchdog.core.rig import Rig, standby
 from tests.unit.watchdog.core.support import (
     READY,
     fit_parts,
@@ -14,7 +15,6 @@ from tests.unit.watchdog.core.support import (
 from watchdog.conditions.alarms import AlarmName
 from watchdog.conditions.codes import Code
 from watchdog.core.election.hello_sender import (
-    HelloSender,
     own_findings,
     record_fact,
     record_self_test,
@@ -30,32 +30,37 @@ from watchdog.core.messages import (
 from watchdog.status.reasons import Reason, ReasonCode
 
 
+def status_of(rig):
+    return rig.node._hello_sender.hello(rig.now)
+
+
 def test_the_status_announces_the_features_of_this_version():
-    said = HelloSender(fit_parts()).hello(READY)
+    said = status_of(Rig())
     assert all([said.unwatched, said.history, said.sets_checks, said.tickles, said.rotates])
     assert not any([said.two_node_stored, said.restarting, said.membership, said.can_succeed])
 
 
 @pytest.mark.parametrize("fact", ["is_connected", "is_off"])
 def test_a_standby_without_an_idle_guardian_offers_neither_to_lead_nor_to_succeed(fact):
-    parts = fit_parts()
-    parts.eligibility.is_waiting = True
-    setattr(parts.guardian, fact, False)
-    said = HelloSender(parts).hello(READY)
+    rig = standby()
+    rig.parts.eligibility.is_waiting = True
+    setattr(rig.parts.guardian, fact, False)
+    said = status_of(rig)
     assert (said.eligible, said.can_succeed) == (False, False)
 
 
 def test_a_node_that_has_resigned_or_is_called_dead_stands_down():
-    resigned, dead = fit_parts(), fit_parts()
-    resigned.eligibility.stand_down(READY)
-    dead.roster.called_dead["a"] = ["b", "c"]
-    assert all(HelloSender(parts).hello(READY).standing_down for parts in (resigned, dead))
+    resigned, dead = Rig(), Rig()
+    resigned.parts.eligibility.stand_down(resigned.now)
+    dead.parts.roster.called_dead["a"] = ["b", "c"]
+    assert all(status_of(rig).standing_down for rig in (resigned, dead))
 
 
 def test_the_status_goes_to_linked_peers_that_got_no_recent_heartbeat():
-    parts = fit_parts()
+    rig = Rig()
+    parts, sender = rig.parts, rig.node._hello_sender
     parts.roster.link_closed("c", inc_of("c"))
-    sender = HelloSender(parts)
+    sender.renew()
     parts.roster.peers["b"].sent_ns = ns(-100)
     for ms, peers in ((0, ["b"]), (149, []), (150, ["b"])):
         sender.tick(ready(ms))
