@@ -21,6 +21,8 @@ RESULT: Final = "RESULT"
 STEP: Final = "STEP"
 WATCHDOGS: Final = "watchdogs"
 """The argument that selects the watchdogs instead of the node."""
+DRBD: Final = "drbd"
+"""The argument that selects DRBD. The directory with its utilities follows."""
 CLIENT: Final = "client"
 FAMILIES: Final = {"IPv4": (VIP, "garp", "10.77.0.1"), "IPv6": (VIP6, "una", "fd77::1")}
 """The VIP of each, the kind of frame that announces it, and the node's own address."""
@@ -28,12 +30,14 @@ REACHED: Final = "Clients reach the VIP ({})"
 ANNOUNCED: Final = "The node announces the VIP ({})"
 GATED: Final = "The gate blocks the VIP when quorumdog hangs ({})"
 RESET: Final = "The watchdog expires in time, also if quorumdog is killed (`{}`)"
+EXCLUDED: Final = "DRBD writes without its peer only after a quorum has stored that"
 ACCELERATED: Final = "`{}` can be used"
 ACCELERATORS: Final = ("process_connector", "exit_tracepoint")
 TRIED: Final = (
     *(row.format(family) for row in (REACHED, ANNOUNCED, GATED) for family in FAMILIES),
     *(RESET.format(driver) for driver in watchdogs.DRIVERS),
     *(ACCELERATED.format(name) for name in ACCELERATORS),
+    EXCLUDED,
 )
 """The rows of the table in docs/reference/commands.md."""
 HOME: Final = Path("/run/node")
@@ -167,7 +171,18 @@ def try_watchdogs() -> None:
         tell(RESET.format(driver), works=not failures, detail="; ".join(failures))
 
 
+def try_drbd(utilities: str) -> None:
+    from tests.kernels import drbd
+
+    step(f"Linux {platform.release()} runs; DRBD is tested")
+    failures = drbd.failures(utilities)
+    tell(EXCLUDED, works=not failures, detail="; ".join(failures))
+
+
 def main() -> None:
+    if sys.argv[1:2] == [DRBD]:
+        try_drbd(sys.argv[2])
+        return
     if sys.argv[1:] == [WATCHDOGS]:
         try_watchdogs()
         return

@@ -17,7 +17,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final
 
-from tests.kernels.guest import WATCHDOGS
+from tests.kernels.guest import DRBD, WATCHDOGS
 from tests.kernels.watchdogs import GUEST
 from tests.support import REPOSITORY
 
@@ -94,12 +94,19 @@ def boot(package: Path) -> Generator[str, None, None]:
             _run("dpkg", "-x", str(file), name)
         if (folder / "usr/lib/modules").exists():  # since Debian 13
             (folder / "lib").symlink_to("usr/lib")
-        for part in (WATCHDOGS, "node"):
+        for part in (WATCHDOGS, f"{DRBD} {shlex.quote(_drbd_utilities(folder))}", "node"):
             script = COMMAND.format(
                 folder=shlex.quote(str(REPOSITORY)), python=shlex.quote(sys.executable), part=part
             )
             yield from emulate(PC, folder, Path("/"), script, skips_idle=part == WATCHDOGS)
             shutil.rmtree(folder / "first")
+
+
+def _drbd_utilities(folder: Path) -> str:
+    """Unpack those of this machine's release, whose libraries the guest has."""
+    _run("apt-get", "-qq", "download", "drbd-utils", cwd=folder)
+    _run("dpkg", "-x", str(_newest(folder, "drbd-utils")), str(folder / DRBD))
+    return str(folder / DRBD)
 
 
 def emulate(

@@ -172,9 +172,10 @@ SERVICE_SETTINGS: Final = Condition(
     Severity.WARNING,
     Impact.NONE,
     blocks_switchover=False,
-    meaning="Redis or MariaDB runs with a setting that can lose writes "
-    "(docs/ocf-agents.md#settings-that-lose-writes).",
-    confirm="Query the setting with `CONFIG GET` in Redis, or `SHOW VARIABLES` in MariaDB.",
+    meaning="Redis, MariaDB or DRBD runs with a setting that can lose writes "
+    "(docs/ocf-agents.md#settings-that-lose-writes, docs/replication.md#drbd).",
+    confirm="Query the setting with `CONFIG GET` in Redis, `SHOW VARIABLES` in MariaDB, "
+    "or `drbdadm dump` and `drbdsetup show`.",
     cause=OWN_MESSAGE,
     remedy="change that setting on {node}, unless the risk is intended",
     traits=Trait.OWN_REMEDY,

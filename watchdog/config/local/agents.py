@@ -42,7 +42,7 @@ from watchdog.resources.agents.fence_checks import agent_name
 from watchdog.resources.agents.fencing import FENCE_AGENTS, STORAGE_AGENTS, FenceAgent, is_password
 from watchdog.resources.agents.metadata import AgentMetadata
 from watchdog.resources.agents.systemd import ShownUnit, UnitFamily, unit_properties
-from watchdog.resources.services.rules import drbd
+from watchdog.resources.services.rules import drbd, durability
 from watchdog.resources.services.rules.unit_order import UnitOrder
 from watchdog.system import executables
 
@@ -196,7 +196,7 @@ def lag_notices(config: Config, node: str | None) -> Iterator[OptionProblem]:
         plan = service_plan(name, service)
         is_oracle = plan.target.endswith("/mysql") and not shutil.which("mariadb")
         if plan.where == "promoted" and plan.is_drbd:
-            yield _drbd_notice(plan)
+            yield from _drbd_notices(plan)
         elif plan.where == "promoted" and (is_oracle or not plan.lag_unit):
             yield OptionProblem(
                 ("service", name, "agent"),
@@ -208,21 +208,26 @@ def lag_notices(config: Config, node: str | None) -> Iterator[OptionProblem]:
             )
 
 
-def _drbd_notice(plan: ServicePlan) -> OptionProblem:
+def _drbd_notices(plan: ServicePlan) -> Iterator[OptionProblem]:
     if key := drbd.hiding_parameter(plan):
-        return OptionProblem(
+        yield OptionProblem(
             ("service", plan.name, "params"),
             f"[service.{plan.name}] can neither fail over nor switch over",
             f"with this `{key}`, the promotion score does not show that a secondary is up to date",
             "remove that parameter",
         )
-    return OptionProblem(
-        ("service", plan.name, "agent"),
-        f"a failover of [service.{plan.name}] can lose writes, even with DRBD's protocol C",
-        "a disconnected primary writes on alone, which only the secondary's next monitor reveals",
-        "lower `every` to lose less, or use the quorum of DRBD 9; "
-        "do not use crm-fence-peer.sh, which needs Pacemaker",
-    )
+        return
+    why = "DRBD must hold back each write that a secondary lacks, until that cannot take over"
+    try:
+        configured = asyncio.run(running.output_of(*drbd.dump_command(plan)))
+    except OSError as error:
+        configured, why = "", f"DRBD's configuration cannot be read: {error}"
+    if drbd.has_pacemaker_handler(configured):
+        why = "its fence-peer handler needs Pacemaker, so a broken link can also freeze the primary"
+    if unsafe := drbd.unsafe_settings(plan, configured):
+        risk, remedy = durability.describe(unsafe)
+        path = "service", plan.name, "agent"
+        yield OptionProblem(path, f"[service.{plan.name}] {risk}", why, remedy)
 
 
 def _can_promote(meta: AgentMetadata) -> bool:

@@ -16,7 +16,9 @@ from ipc.requests import NOTE_MAX
 from watchdog.log.writer import LogWriter
 from watchdog.resources.agents.agent_files import ToolFiles
 from watchdog.resources.agents.calls import OPERATIONS, ROLES
+from watchdog.resources.services.drbd_watch import DrbdWatch
 from watchdog.resources.services.replication_watch import ReplicationWatch
+from watchdog.resources.services.rules import drbd
 from watchdog.resources.services.rules.agent_view import AgentView
 from watchdog.resources.services.rules.ocf_exchange import (
     Attributes,
@@ -72,12 +74,15 @@ class OcfEnvironment:
         self._watches: dict[str, tuple[ReplicationWatch, asyncio.Task[None]]] = {}
         self._stamps: dict[str, tuple[StampKeeper, asyncio.Task[None]]] = {}
         """For the services that have a stamp, but no watch."""
+        self._drbd: dict[str, tuple[DrbdWatch, asyncio.Task[None]]] = {}
         self._inputs: object = None
         self._problems: dict[str, str] = {}
 
     def step(self) -> None:
         """Update the agents' view of the cluster, and start the notifications that are due."""
         services = self._planner.services
+        for device, _ in self._drbd.values():
+            device.collect()
         inputs = (
             self._planner.election,
             [(x.plan, x.status, x.replication) for x in services.values()],
@@ -115,6 +120,14 @@ class OcfEnvironment:
         """Start or adjust the sampling and stamping of each service, and log lag warnings."""
         shared = self._planner, self._log, self._wake, self._owner
         for name, service in self._planner.services.items():
+            if name in self._drbd:
+                self._drbd[name][0].answer()
+            elif service.plan.is_drbd and service.plan.where == "promoted":
+                handler = Path(drbd.HANDLER)
+                device = DrbdWatch(
+                    service.plan, self._planner, self._log, self._uncontained, handler
+                )
+                self._drbd[name] = device, self._tasks.create_task(device.run())
             if name in self._watches or name in self._stamps:
                 continue
             if service.plan.lag_unit:
@@ -129,6 +142,9 @@ class OcfEnvironment:
             name, why = self._planner.catch_up.warnings.pop(0)
             self._log.warning("service_not_caught_up", service=name, why=why)
 
+    def _uncontained(self) -> list[str]:
+        return [name for name, worker in self._workers.items() if worker.tracker.uncontained]
+
     def forget(self, name: str) -> None:
         """Drop the notifications and attributes of a service that a reload removed or replaced."""
         if name in self._notifying:
@@ -137,6 +153,8 @@ class OcfEnvironment:
             self._watches.pop(name)[1].cancel()
         if name in self._stamps:
             self._stamps.pop(name)[1].cancel()
+        if name in self._drbd:
+            self._drbd.pop(name)[1].cancel()
         self.view.forget(name, clock.wall_ms())
         self._inputs = None
         self._show()

@@ -425,6 +425,7 @@ class ServiceRunner:
             configured=configured_addresses(self._node),
             silence_ms=self._silence_ms,
             fence_delay_ms=self._node.fence_delay_ms,
+            fence_timeout_ms=self._node.fence.timeout_ms if self._node.fence else 0,
             has_stalled=now < self._stalled_until_ms,
             witnessed=self._node.witnessed,
         )

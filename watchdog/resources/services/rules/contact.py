@@ -30,6 +30,12 @@ def _takeover_ms(election: ElectionState) -> int:
     return election.silence_ms + SLACK_MS + delay_ms
 
 
+def latest_takeover_ms(election: ElectionState) -> int:
+    """Return how long a silent primary can live, and still be replaced without its data."""
+    power_off_ms = election.fence_timeout_ms if election.two_node == "fence" else 0
+    return _takeover_ms(election) + max(power_off_ms, election.silence_ms + OPERATOR_WAIT_MS)
+
+
 def is_alone(election: ElectionState, absent: Mapping[str, int]) -> bool:
     """Return True if the peer of a pair has been `absent` for longer than its takeover takes."""
     power_off_ms = POWER_OFF_MS if election.two_node == "fence" else 0

@@ -1,4 +1,4 @@
-"""Tells from its promotion score whether a secondary of ocf:linbit:drbd has the current data.
+"""Interprets DRBD's state and settings, and the promotion scores of ocf:linbit:drbd.
 
 That agent's `monitor` and `notify` succeed whatever the state of the disk and the connection. Both
 set one of the four scores in `adjust_master_score`. A secondary gets the last only if its disks
@@ -9,14 +9,69 @@ the instance from which it should replicate is known to run.
 """
 
 import re
-from typing import Final
+from typing import Final, NamedTuple
 
 from watchdog.plan.services import ServicePlan
+from watchdog.resources.services.rules.durability import UnsafeSetting
 from watchdog.resources.services.rules.ocf_exchange import INFINITY
 
+HANDLER: Final = "/run/quorumdog.drbd/fence-peer"
 DEFAULT_SCORES: Final = 0, 10, 1_000, 10_000
 OCF_TRUE: Final = "yes", "true", "1", "ja", "on"
 _four_numbers: Final = re.compile(r"\s*(\d{1,18}\s+){3}\d{1,18}\s*", re.ASCII).fullmatch
+
+
+class DeviceState(NamedTuple):
+    is_replicating: bool
+    """Every peer that has disks is connected and UpToDate."""
+    is_suspended: bool
+    """The writes wait for the fence-peer handler, and for nothing else."""
+    minors: list[str]
+
+
+def read_state(text: str) -> DeviceState:
+    """Interpret the output of `drbdsetup events2 --now`."""
+    rows = [line.split() for line in text.splitlines()]
+    peers = [row for row in rows if "peer-device" in row and "peer-client:yes" not in row]
+    return DeviceState(
+        bool(peers) and all("peer-disk:UpToDate" in row for row in peers),
+        any("suspended:fencing" in row for row in rows),
+        re.findall(r" minor:(\d+)", text),
+    )
+
+
+def resource_of(plan: ServicePlan) -> str:
+    return plan.params.get("drbd_resource", "")
+
+
+def dump_command(plan: ServicePlan) -> tuple[str, ...]:
+    """With `-d -v`, the resource includes what it inherits from the section `common`."""
+    file = plan.params.get("drbdconf") or "/etc/drbd.conf"
+    return "drbdadm", "-c", file, "-d", "-v", "dump", resource_of(plan)
+
+
+def unsafe_settings(plan: ServicePlan, configured: str, *in_kernel: str) -> list[UnsafeSetting]:
+    """Judge the output of `dump_command`, and of `drbdsetup show`, which has no handlers."""
+    texts, (first, *others) = (configured, *in_kernel), _scores(plan)
+    wanted = {
+        "protocol C": all(_values("protocol", x) <= {"C"} for x in texts),
+        "fencing resource-and-stonith": all(
+            _values("fencing", x) == {"resource-and-stonith"} for x in texts
+        ),
+        f"fence-peer {HANDLER}": _values("fence-peer", configured) == {HANDLER},
+        # A disk can fail without a call of the handler, and is Consistent when it returns.
+        f'adjust_master_score = "0 {" ".join(map(str, others))}"': not first,
+    }
+    return [UnsafeSetting("a failover", line) for line, is_set in wanted.items() if not is_set]
+
+
+def has_pacemaker_handler(configured: str) -> bool:
+    handlers = _values("fence-peer", configured)
+    return any("crm-fence-peer" in x or "stonith_admin" in x for x in handlers)
+
+
+def _values(option: str, text: str) -> set[str]:
+    return {x.strip('"') for x in re.findall(rf"^[ \t]*{option}[ \t]+(.*);", text, re.MULTILINE)}
 
 
 def may_be_behind(plan: ServicePlan, score: int | None) -> bool:

@@ -12,6 +12,7 @@ from watchdog.resources.services.rules.state import (
     AgentVerdict,
     DataStamp,
     OutsideRestart,
+    PeerDisks,
     ServerReading,
     State,
 )
@@ -85,6 +86,7 @@ Observation = (
     | Unknown
     | AgentVerdict
     | OutsideRestart
+    | PeerDisks
     | Explained
     | ProbeRequested
     | PartnersFound

@@ -14,6 +14,7 @@ from watchdog.resources.services.rules.state import (
     DataStamp,
     Failures,
     OutsideRestart,
+    PeerDisks,
     ServerReading,
     ServiceState,
     Verb,
@@ -92,6 +93,8 @@ def _with_observation(state: ServiceState, event: events.Observation) -> Service
             return state._replace(outside=event)
         case AgentVerdict():
             return state._replace(agent=event)
+        case PeerDisks():
+            return state._replace(peer_disks=event)
         case ServerReading():
             return state._replace(reading=event)
         case DataStamp() | Unknown():
@@ -150,7 +153,9 @@ def _with_job(state: ServiceState, job: AgentJob) -> ServiceState:
     phase = state.phase
     if job.verb in ("start", "promote"):
         phase = phases.Starting() if job.verb == "start" else phases.Promoting()
-        state = state._replace(epoch=job.epoch, probe_request=job.probe_request)
+        state = state._replace(
+            epoch=job.epoch, probe_request=job.probe_request, peer_disks=PeerDisks.UNKNOWN
+        )
     elif job.verb == "demote":
         phase = phases.Demoting()
     elif job.verb == "stop" and not isinstance(phase, phases.StopFailed):

@@ -233,6 +233,8 @@ class ServicesPayload(NamedTuple):
     """The sender is handing over, and waits for the positions of the replicas."""
     records: Mapping[str, RecordCopy] = {}
     """The sender's copy of the record of each promotable service. Not sent up to 0.4.0."""
+    sees: str | None = None
+    """From a witness that keeps records: its coordinator, or "". Not sent up to 0.5.0."""
 
     def shortened(self, why_size: int) -> "ServicesPayload":
         """Cut the messages, and mark the records' replicas as unknown.
@@ -274,7 +276,10 @@ class ServicesPayload(NamedTuple):
             name: copy if copy.record.is_alone else (copy.record[:-1], *copy[1:])
             for name, copy in self.records.items()
         }
-        return _encode(self._asdict() | {"ranks": ranks, "records": records})
+        fields = self._asdict() | {"ranks": ranks, "records": records}
+        if self.sees is None:
+            del fields["sees"]
+        return _encode(fields)
 
 
 class RunnerPeer(NamedTuple):
@@ -330,9 +335,11 @@ class ElectionState(NamedTuple):
     must_leave: bool = False
     vote_since_ms: int = 0
     declared_off: tuple[str, ...] = ()
+    peer_exited: bool = False
     silence_ms: int = 0
     """The time after which the lease of a silent coordinator has expired."""
     fence_delay_ms: int = 0
+    fence_timeout_ms: int = 0
     has_stalled: bool = False
     """This process or the node process has just been hung or down, so this state may be old."""
     witnessed: Collection[str] = ()
@@ -386,6 +393,7 @@ def election_state_of(me: str, view: ClusterView) -> ElectionState:
         must_leave=view.must,
         vote_since_ms=view.vote_since_ms,
         declared_off=view.declared_off,
+        peer_exited=view.peer_exited,
     )
 
 
@@ -413,6 +421,7 @@ def read(text: str) -> ServicesPayload | None:
             replication={name: _sample(x) for name, x in found.get("replication", {}).items()},
             is_catching_up=found.get("is_catching_up") is True,
             records={name: _copy(*row) for name, row in found.get("records", {}).items()},
+            sees=_typed(("",), [found["sees"]])[0] if "sees" in found else None,
         )
     except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
         return None

@@ -17,7 +17,7 @@ from types import MappingProxyType
 from typing import Final
 
 from watchdog.plan.services import ServicePlan
-from watchdog.resources.services.rules import lifecycle, phases, promotion, reloading
+from watchdog.resources.services.rules import exclusion, lifecycle, phases, promotion, reloading
 from watchdog.resources.services.rules.blockers import Blocker, Cause, quoted
 from watchdog.resources.services.rules.catch_up import CatchUp
 from watchdog.resources.services.rules.events import Event, ProbeRequested, Signal
@@ -314,6 +314,11 @@ class ServicePlanner:
         """Record that `stored` is durable, so it may be acknowledged to the peers."""
         self.fencing.saved(stored.holders)
         self._step_promotion(promotion.Saved(stored.records))
+
+    def may_write_alone(self, name: str) -> bool:
+        """Return True if the DRBD primary `name` may go on without its secondaries."""
+        state = self.promotion
+        return exclusion.is_binding(state.choices[name], state.recorders[name], self.election)
 
     # --- results for the election
 
@@ -646,6 +651,8 @@ class ServicePlanner:
             return why
         if (choice := self.promotion.choices.get(name)) and choice.undecided:
             return choice.undecided
+        if choice and (witness := exclusion.unheard_witness(choice, self.election)):
+            return Blocker(Cause.PEER_SILENT, name, witness)
         is_confirmed = service.confirmed_probe == service.probe_request
         return None if is_confirmed else Blocker(Cause.PROBING, name)
 

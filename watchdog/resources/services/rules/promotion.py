@@ -244,6 +244,8 @@ def _observed(state: PromotionState, event: Observed) -> PromotionState:
         choice = choice._replace(service=service, absent=absent, is_disabled=name not in wanted)
         choice = survey.refreshed(choice, kept, election, now, is_current=contact.is_current)
         kept, reached_ms = _recorded(kept, choice, event), choice.data.receipts.reached_ms
+        if choice.data.is_excluding:
+            kept = recorder.exclude(kept, choice.rank.generation, election)
         kept = recorder.pulse(kept, reached_ms, election, now, is_active=service.epoch > 0)
         choices[name], recorders[name] = choice, kept
     return PromotionState(state.me, {}, recorders, choices, contact, absent, now)

@@ -11,7 +11,7 @@ may be an old snapshot. A generation counts as *saved* after a clean stop, or af
 minutes. For a server that logs every write, it takes seconds.
 """
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
@@ -32,6 +32,7 @@ from watchdog.resources.services.rules.payload import (
 )
 from watchdog.resources.services.rules.state import (
     DataStamp,
+    PeerDisks,
     ReplicationSample,
     ServiceState,
 )
@@ -149,10 +150,16 @@ class LocalData(NamedTuple):
     """The generation comes from the stamp, so the state file has missed how the instance ended."""
     discarded: int = 0
     """The last epoch whose writes an operator has given up with `quorumdog service rejoin`."""
+    unconnected: frozenset[str] = frozenset()
+    """The servers that are not known to receive the writes of the local DRBD primary."""
+    is_excluding: bool = False
+    """That primary has asked to write without them; see `exclusion`."""
 
     @property
     def lagging(self) -> frozenset[str]:
-        return self.role.limit.lagging if isinstance(self.role, Writing) else frozenset()
+        return self.unconnected.union(
+            self.role.limit.lagging if isinstance(self.role, Writing) else ()
+        )
 
     @property
     def receipts(self) -> ReceiptTimes:
@@ -178,6 +185,7 @@ class DataFacts(NamedTuple):
     side: int = 0
     """The present value for `DataRank.side`."""
     leads: bool = False
+    servers: Collection[str] = ()
 
 
 def tracked(data: LocalData, facts: DataFacts) -> LocalData:
@@ -186,6 +194,8 @@ def tracked(data: LocalData, facts: DataFacts) -> LocalData:
     rank = _with_stamp(_with_restarts(_with_news(data.rank, facts), data.role, facts), facts)
     rank = _with_successor(rank, facts)
     old, data = data.rank, data._replace(rank=rank, recorded=recorded)
+    if service.plan.is_drbd:
+        data = _with_peer_disks(data, facts)
     if service.status == "promoted" and service.epoch and not is_split(data, is_pair=facts.is_pair):
         rank, role = _as_primary(data, facts)
     elif service.status == "running":
@@ -232,6 +242,16 @@ def _with_successor(rank: DataRank, facts: DataFacts) -> DataRank:
     if rank.side == facts.side:
         return rank._replace(side=0) if facts.leader else rank
     return rank._replace(side=0, was_held=True)
+
+
+def _with_peer_disks(data: LocalData, facts: DataFacts) -> LocalData:
+    rank, service = data.rank, facts.service
+    is_excluding = service.peer_disks is PeerDisks.OUTDATED and service.epoch > 0
+    if is_excluding and rank.is_source and not data.is_excluding and service.status != "promoting":
+        rank = _advanced(rank, rank.generation + 1)
+    is_in_doubt = service.status == "promoted" and service.peer_disks is not PeerDisks.CURRENT
+    unconnected = frozenset((*facts.servers, *facts.peers) if is_in_doubt else ()) - {facts.me}
+    return data._replace(rank=rank, unconnected=unconnected, is_excluding=is_excluding)
 
 
 def _epoch_of(generation: int) -> int:
@@ -305,7 +325,7 @@ def _as_primary(data: LocalData, facts: DataFacts) -> tuple[DataRank, Role]:
     samples = {name: peer.sample for name, peer in peers.items() if peer.sample}
     limit = last.limit.after(service.replication, samples, min(now - data.now, STALL_MS))
     running = frozenset(name for name, peer in peers.items() if peer.row.state == "running")
-    within_reach = running - limit.lagging
+    within_reach = running - limit.lagging - data.unconnected
     replicas = frozenset(name for name in within_reach if peers[name].follows(own))
     receipts = last.receipts.after(service, samples, now)
     unmeasured = dict.fromkeys(replicas - samples.keys(), now)
@@ -313,7 +333,8 @@ def _as_primary(data: LocalData, facts: DataFacts) -> tuple[DataRank, Role]:
     has_lost = last.replicas is None or last.replicas - replicas or last.within_reach - within_reach
     # A secondary can become complete and lose its link again between two of its reports.
     was_missed = service.plan.is_drbd and any(
-        peers[name].rank.generation == rank.generation for name in peers.keys() - replicas
+        peers[name].rank.generation == rank.generation
+        for name in peers.keys() - replicas - data.unconnected
     )
     if (has_lost or was_missed) and not facts.is_disabled:
         rank = _advanced(rank, rank.generation + 1)
@@ -333,7 +354,7 @@ def _as_replica(data: LocalData, facts: DataFacts) -> tuple[DataRank, Role]:
     if isinstance(role, Replicating) and rank.is_live and not rank.is_syncing:
         rank, role = _kept_up(rank, role, facts, has_stalled=facts.now - data.now >= STALL_MS)
     if facts.leader:
-        rank, role = _following(rank, role, facts)
+        rank, role = _following(rank, role, facts, is_lagging=is_lagging)
     elif isinstance(role, Replicating | Orphaned):
         role = Orphaned(role.progress)
     else:
@@ -352,12 +373,15 @@ def _kept_up(
     source = facts.peers.get(node)
     if source is None or promotion_of(source.rank) != promotion:
         return rank, role
-    if not has_stalled:
+    # Only a promoted DRBD instance reports who lags.
+    if not has_stalled and (source.row.state == "promoted" or not facts.service.plan.is_drbd):
         return _advanced(rank, source.rank.generation, source.rank.stamp), role
     return rank, role if source.rank.generation == rank.generation else Orphaned(role.progress)
 
 
-def _following(rank: DataRank, role: Role, facts: DataFacts) -> tuple[DataRank, Replicating]:
+def _following(
+    rank: DataRank, role: Role, facts: DataFacts, *, is_lagging: bool
+) -> tuple[DataRank, Replicating]:
     service, primary = facts.service, facts.peers[facts.leader]
     source = facts.leader, promotion_of(primary.rank)
     anew = Replicating(source, ReplicaProgress(service.plan.is_redis))
@@ -365,7 +389,9 @@ def _following(rank: DataRank, role: Role, facts: DataFacts) -> tuple[DataRank, 
         return rank._replace(is_syncing=True, is_forced=False), anew._replace(is_new=True)
     if service.followed != facts.leader:  # also after a lost replication link
         return rank._replace(is_syncing=True), anew
-    if drbd.may_be_behind(service.plan, service.agent.score):
+    if drbd.may_be_behind(service.plan, service.agent.score) or (
+        is_lagging and service.plan.is_drbd
+    ):
         return rank._replace(is_syncing=True), anew
     if not service.is_measured:
         is_complete = rank.is_syncing and not unverified(service, rank)
@@ -393,6 +419,8 @@ def _with_saving(data: LocalData, service: ServiceState) -> LocalData:
     has_aof = not sample.is_volatile if sample.is_known else data.has_aof
     is_logged = not service.plan.is_redis or (has_aof and _may_write(data, service))
     after_ms = LOGGED_AFTER_MS if service.plan.lag_unit and is_logged else SAVED_AFTER_MS
+    if data.is_excluding:  # even after a crash, its disk has more than a running secondary
+        rank = rank._replace(saved=max(rank.saved, rank.generation))
     if not rank.is_live or rank.generation <= rank.saved:
         unsaved = None
     elif unsaved is None:

@@ -24,6 +24,8 @@ from watchdog.resources.services.rules.rank import Instance, next_promotion
 GRACE_MS: Final = 2_000
 """How long a replica stays listed after it has ceased to follow. A primary that is about to fail
 often loses its replicas first, and that must not prevent the failover."""
+COVER_MS: Final = LAG_MAX_MS + GRACE_MS
+"""A replica that lacks a write for so long leaves the record."""
 STAMP_PERIOD_MS: Final = 5_000
 """How often the primary's stamp is recorded, and how old it then is. The replicas have long stored
 one of that age."""
@@ -154,18 +156,17 @@ def pulse(
 
     Each replica has received what it had at the time in `reached_ms`.
     """
-    cover_ms = LAG_MAX_MS + GRACE_MS  # a replica that lacks a write for so long leaves the record
-    contact, record, since_ms = state.contact, state.copy.record, -cover_ms
+    contact, record, since_ms = state.contact, state.copy.record, -COVER_MS
     if not (is_active or isinstance(state.phase, Claiming)):
         if state.wanted.primary == election.me and not contact.has_gap:
             state = state._replace(closed_key=state.wanted.key)
         return state._replace(contact=contact._replace(pulse=0, cover_ms=0))
     if isinstance(state.phase, Serving):
-        since_ms = min((reached_ms.get(x, -cover_ms) for x in record.replicas), default=now)
+        since_ms = min((reached_ms.get(x, -COVER_MS) for x in record.replicas), default=now)
     elif not contact.has_gap or (not is_active and state.stored == state.wanted):
         since_ms = now
-    if since_ms + cover_ms > now and not election.has_stalled:
-        contact = contact.covered(since_ms + cover_ms)
+    if since_ms + COVER_MS > now and not election.has_stalled:
+        contact = contact.covered(since_ms + COVER_MS)
     is_news = record.key != state.pulsed_key
     return state._replace(contact=contact.pulsed(now, is_urgent=is_news), pulsed_key=record.key)
 
@@ -246,6 +247,18 @@ def serve(
     wanted = record if is_due else state.wanted
     phase = replace(phase, replicas=replicas, is_overdue=now - phase.confirmed_ms >= GRACE_MS)
     return state._replace(wanted=wanted, phase=phase)
+
+
+def exclude(state: Recorder, generation: int, election: ElectionState) -> Recorder:
+    """Drop all replicas at once from the record or the claim of the local primary."""
+    last, phase = state.wanted, state.phase
+    if last.primary != election.me or last != state.newest(election):
+        return state
+    record = last._replace(generation=max(generation, last.generation), replicas=(), is_alone=True)
+    return state._replace(
+        wanted=record._replace(serial=last.serial + (record != last)),
+        phase=replace(phase, replicas={}) if isinstance(phase, Serving) else phase,
+    )
 
 
 def _exempt(

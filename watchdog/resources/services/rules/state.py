@@ -12,6 +12,7 @@ server.
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from enum import Enum, auto
 from typing import Final, Literal, NamedTuple
 
 from watchdog.observation import Unknown
@@ -256,6 +257,15 @@ class AgentVerdict(NamedTuple):
     """The unfinished notification that a promotion here must wait for."""
 
 
+class PeerDisks(Enum):
+    """What a DRBD primary knows about its secondaries; see `exclusion`."""
+
+    UNKNOWN = auto()
+    CURRENT = auto()
+    OUTDATED = auto()
+    """DRBD has asked to write without them."""
+
+
 class OutsideRestart(NamedTuple):
     waiting: str = ""
     """The status message while quorumdog waits for someone else's restart of the service."""
@@ -291,6 +301,7 @@ class ServiceState(NamedTuple):
     outside: OutsideRestart = OutsideRestart()
     agent: AgentVerdict = AgentVerdict()
     reading: ServerReading = ServerReading()
+    peer_disks: PeerDisks = PeerDisks.UNKNOWN
     lacks_position: bool = False
     """The server has turned out to be Oracle's MySQL."""
     stamp: DataStamp | Unknown | None = None

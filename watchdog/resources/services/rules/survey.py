@@ -83,7 +83,7 @@ def _with_instances(
     side = zlib.crc32(" ".join(election.declared_off).encode())
     facts = DataFacts(
         me, service, peers, leader, newest, now, choice.is_disabled, is_pair, is_alone
-    )._replace(side=side, leads=bool(election.epoch))
+    )._replace(side=side, leads=bool(election.epoch), servers=election.servers)
     data = tracked(choice.data, facts)
     for node in data.lagging & peers.keys():
         peers[node] = peers[node]._replace(rank=peers[node].rank._replace(is_syncing=True))

@@ -10,6 +10,7 @@ from tests.unit.watchdog.resources.agents.test_metadata import XML
 from watchdog.config.local.agents import lag_notices, service_problems, service_warnings
 from watchdog.config.plan import resolve, table_digests
 from watchdog.plan.model import parse_plan
+from watchdog.resources.agents.calls import ENVIRONMENT
 
 
 def with_agent(folder, lines="", xml=XML):
@@ -143,3 +144,21 @@ def test_check_states_the_limits_of_drbd_except_on_a_witness(line, option, said,
     assert notice.path == ("service", "app", option)
     assert said in f"{notice.what} {notice.why}"
     assert not list(lag_notices(config, "gamma"))
+
+
+@pytest.mark.parametrize(
+    ("handler", "said"),
+    [
+        ("/run/quorumdog.drbd/fence-peer", ""),
+        ('"/usr/lib/drbd/crm-fence-peer.9.sh --timeout 9"', "needs Pacemaker"),
+        ("/bin/true", "must hold back"),
+    ],
+)
+def test_check_accepts_only_our_fence_peer_handler(handler, said, tmp_path, monkeypatch):
+    script(tmp_path, f"echo 'fencing resource-and-stonith;\nfence-peer {handler};'")
+    (tmp_path / "agent").rename(tmp_path / "drbdadm")
+    monkeypatch.setitem(ENVIRONMENT, "PATH", f"{tmp_path}:{ENVIRONMENT['PATH']}")
+    script(tmp_path, f"echo '{XML}'")
+    agent = (tmp_path / "agent").rename(tmp_path / "drbd")
+    config = loaded(tmp_path, f'{GOOD}[service.app]\nagent = "ocf:{agent}"\n').config
+    assert [said in x.why for x in lag_notices(config, "alpha")] == [True] * bool(said)

@@ -9,8 +9,10 @@ from tests.unit.watchdog.resources.services.rules.test_two_nodes import lose_a, 
 from watchdog.resources.services.rules import drbd, summary
 from watchdog.resources.services.rules.events import Signal
 from watchdog.resources.services.rules.recorder import GRACE_MS
+from watchdog.resources.services.rules.state import PeerDisks
 
 CONNECTED, DISCONNECTED, INCONSISTENT = 10_000, 1_000, 10
+SAFE = f"fencing resource-and-stonith;\nfence-peer {drbd.HANDLER};\n"
 
 
 def plan(**params):
@@ -26,6 +28,7 @@ def monitor(cluster, **scores):
 
 
 def connected(cluster, nodes="ab"):
+    cluster.nodes["a"].apply("db", PeerDisks.CURRENT)
     monitor(cluster, **dict.fromkeys(nodes, CONNECTED))
     cluster.settle()
     return cluster
@@ -132,3 +135,31 @@ def test_the_operator_learns_the_score_and_where_to_look(cluster, score, shown):
 def test_the_link_is_not_blamed_for_a_top_score_or_for_a_parameter():
     assert drbd.why_behind(plan(), CONNECTED) == ""
     assert "adjust_master_score" in drbd.why_behind(plan(adjust_master_score="1 2 4 4"), 4)
+
+
+@pytest.mark.parametrize(
+    ("disks", "expected"),
+    [
+        ([], False),
+        (["UpToDate", "Inconsistent"], False),
+        (["UpToDate", "Diskless peer-client:no"], False),
+        (["UpToDate", "DUnknown peer-client:yes"], True),
+    ],
+)
+def test_a_primary_replicates_only_if_all_disks_of_its_peers_are_up_to_date(disks, expected):
+    rows = ["exists device disk:UpToDate", *(f"exists peer-device peer-disk:{x}" for x in disks)]
+    assert drbd.read_state("\n".join(rows)).is_replicating == expected
+
+
+@pytest.mark.parametrize(
+    ("in_kernel", "scores", "correction"),
+    [
+        ("", "", "fencing resource-and-stonith"),
+        ("fencing resource-only;", "", "fencing resource-and-stonith"),
+        (f"{SAFE}  protocol \tB;", "", "protocol C"),
+        (SAFE, "5 6 7 8", 'adjust_master_score = "0 6 7 8"'),
+    ],
+)
+def test_a_correct_file_does_not_hide_an_unsafe_setting(in_kernel, scores, correction):
+    (found,) = drbd.unsafe_settings(plan(adjust_master_score=scores), SAFE, in_kernel)
+    assert found.correction == correction

@@ -1,0 +1,140 @@
+"""A DRBD primary writes alone only once its secondary cannot take over."""
+
+import pytest
+
+from tests.unit.watchdog.resources.services.rules.cluster import service
+from tests.unit.watchdog.resources.services.rules.test_drbd import connected, plan
+from tests.unit.watchdog.resources.services.rules.test_evidence import StampedCluster
+from tests.unit.watchdog.resources.services.rules.test_record import WitnessedCluster
+from tests.unit.watchdog.resources.services.rules.test_two_nodes import lose_a, pair, take_over
+from watchdog.resources.services.rules import exclusion, phases
+from watchdog.resources.services.rules.state import PeerDisks, ServiceState
+
+
+@pytest.fixture
+def cluster():
+    return connected(WitnessedCluster("drbd"))
+
+
+def ask(cluster, node="a", after_ms=0):
+    """Call the handler. The secondary keeps its score, as it does until its next monitor."""
+    cluster.nodes[node].apply("db", PeerDisks.OUTDATED)
+    cluster.settle(after_ms)
+    return cluster.nodes[node].may_write_alone("db")
+
+
+@pytest.mark.parametrize("away", ["", "b", "c"])
+def test_the_secondary_does_not_replace_a_primary_that_dies_right_after_the_grant(cluster, away):
+    cluster.away = {*away}
+    assert ask(cluster)
+    cluster.swap_servers()
+    assert cluster.promoted() == ""
+    cluster.away = set()
+    assert cluster.promoted() == "a"
+
+
+@pytest.mark.parametrize("slow", ["a", "bc"])
+def test_the_grant_waits_for_the_disks_of_a_quorum(cluster, slow):
+    cluster.hanging = {f"{node} save" for node in slow}
+    assert not ask(cluster)
+    assert not ask(cluster, after_ms=100_000)
+    cluster.hanging = set()
+    assert ask(cluster)
+
+
+def test_only_the_primary_with_the_lease_gets_a_grant(cluster):
+    assert not ask(cluster, "b")
+    assert ask(cluster)
+    cluster.election = cluster.election._replace(coordinator=None)
+    assert not ask(cluster)
+
+
+@pytest.mark.parametrize("has_reconnected", [False, True])
+def test_a_new_runner_lists_the_secondary_only_after_its_own_query(cluster, has_reconnected):
+    assert ask(cluster)
+    cluster.restart("a")
+    cluster.settle()
+    if has_reconnected:
+        connected(cluster)
+    cluster.lose("a")
+    assert cluster.promoted() == ("b" if has_reconnected else "")
+
+
+@pytest.mark.parametrize("action", ["demote", "stop"])
+def test_a_primary_that_is_being_stopped_can_finish_its_writes(cluster, action):
+    cluster.hanging = {f"a {action} db"}
+    if action == "demote":
+        cluster.order("a", "stop", "db")
+    else:
+        cluster.crash("a", "db")
+    cluster.settle()
+    assert ask(cluster)
+    assert "b" not in cluster.nodes["b"].promotion.choices["db"].admitted
+
+
+def test_a_secondary_that_sees_only_the_demotion_does_not_get_the_last_generation(cluster):
+    cluster.nodes["a"].apply("db", PeerDisks.OUTDATED)
+    cluster.election = cluster.election._replace(is_leaving=True)
+    cluster.step("a")
+    cluster.step("a")
+    cluster.settle()
+    cluster.lose("a")
+    assert cluster.promoted() == ""
+
+
+def test_the_survivor_of_a_failover_gets_its_grant_without_another_write(cluster):
+    cluster.hanging = {"b promote db"}
+    cluster.lose("a")
+    cluster.run_elections()
+    cluster.hanging |= {"b save", "c save"}
+    assert ask(cluster, "b")
+
+
+def test_a_vote_that_overtakes_the_record_of_the_witness_promotes_nothing(cluster):
+    old, cluster.away = cluster.payloads["c"], {"b"}
+    assert ask(cluster)
+    cluster.swap_servers()
+    cluster.elect("b")
+    cluster.payloads["c"] = old
+    for _ in range(6):
+        cluster.step("b")
+    assert cluster.promoted() == ""
+
+
+def test_a_witness_without_a_record_does_not_count():
+    cluster = connected(StampedCluster("drbd"))
+    cluster.election = cluster.election._replace(servers={"a": "::1", "b": "::2"})
+    cluster.away = {"b"}
+    assert not ask(cluster)
+    assert ask(cluster, after_ms=20_000)
+
+
+def test_the_secondary_of_a_pair_knows_of_its_exclusion():
+    cluster = connected(pair(plan()))
+    assert ask(cluster)
+    lose_a(cluster)
+    assert "b promote db" not in take_over(cluster, "fence")
+
+
+@pytest.mark.parametrize("known", [{}, {"peer_exited": True}, {"declared_off": ("b",)}])
+def test_the_primary_of_a_pair_waits_while_its_silent_peer_could_fence_it(known):
+    cluster = connected(pair(plan()))
+    cluster.election = cluster.election._replace(fence_timeout_ms=60_000, **known)
+    cluster.away.add("b")
+    assert ask(cluster) == ask(cluster, after_ms=65_000) == bool(known)
+    assert ask(cluster, after_ms=10_000)
+
+
+@pytest.mark.parametrize(
+    ("epoch", "agent", "uncontained", "expected"),
+    [
+        (0, "/Filesystem", [], True),
+        (1, "/Filesystem", [], False),
+        (0, "/VirtualDomain", [], False),
+        (0, "/anything", ["app"], False),
+    ],
+)
+def test_a_disk_is_abandoned_only_if_its_writers_are_dead(epoch, agent, uncontained, expected):
+    disk = ServiceState(plan(), epoch, phases.Failed())
+    app = ServiceState(service("app", kind="ocf", target=agent), 0, phases.Stopping("failed"))
+    assert exclusion.may_abandon(disk, [disk, app], uncontained) == expected

@@ -1,0 +1,131 @@
+"""Answers DRBD's fence-peer handler, and reads the state of a primary; see `rules/exclusion`.
+
+The kernel starts the handler, which therefore knows only the name of the resource. It creates
+`RESOURCE/TOKEN.waiting` in a directory that only root can write, and succeeds when that has become
+`TOKEN.granted`. A request outlives this process.
+"""
+
+import asyncio
+import contextlib
+from collections.abc import Callable, Collection
+from pathlib import Path
+from typing import Final
+
+from watchdog.log.writer import LogWriter
+from watchdog.plan.services import ServicePlan
+from watchdog.resources.agents import agent_files, running
+from watchdog.resources.services.rules import drbd, events, exclusion
+from watchdog.resources.services.rules.planner import ServicePlanner
+from watchdog.resources.services.rules.state import PeerDisks
+
+SCRIPT: Final = agent_files.SCRIPT.with_name("drbd_fence_peer.sh")
+POLL_S: Final = 1.0
+SETTINGS_MS: Final = 30_000
+HANDLER_EXIT_MS: Final = 2_000
+"""If the writes are still suspended this long after a grant, the kernel has not got it: `drbdadm`
+stops waiting for a handler after ten minutes."""
+
+
+class DrbdWatch:
+    def __init__(
+        self,
+        plan: ServicePlan,
+        planner: ServicePlanner,
+        log: LogWriter,
+        uncontained: Callable[[], Collection[str]],
+        handler: Path,
+    ) -> None:
+        self._name, self._resource = plan.name, drbd.resource_of(plan)
+        self._planner, self._log, self._uncontained = planner, log, uncontained
+        self._handler = handler
+        self._directory = handler.parent / self._resource
+        self._requests: list[Path] = []
+        self._was_called = False
+        """A request has been seen since the last query began."""
+        self._granted_ms = 0
+        self._needed_ms = planner.now
+        """When the disk last could not be abandoned."""
+        self._settings_due_ms = 0
+        self._problem = ""
+
+    def collect(self) -> None:
+        """Call this before the planner decides."""
+        self._requests = [*self._directory.glob("*.waiting")]
+        if self._requests:
+            self._was_called = True
+            self._planner.apply(self._name, PeerDisks.OUTDATED)
+
+    def answer(self) -> None:
+        """Call this after the planner has decided."""
+        planner, services = self._planner, self._planner.services
+        if not exclusion.may_abandon(services[self._name], services.values(), self._uncontained()):
+            self._needed_ms = planner.now
+        if self._requests and planner.may_write_alone(self._name):
+            self._granted_ms = planner.now
+            for request in self._requests:
+                with contextlib.suppress(OSError):  # the handler has given up
+                    request.rename(request.with_suffix(".granted"))
+                    self._log.warning("drbd_peer_outdated", service=self._name)
+
+    async def run(self) -> None:
+        while True:
+            try:
+                await self.poll()
+                self._problem = ""
+            except OSError as error:
+                if self._problem != str(error):
+                    self._log.warning("drbd_command_failed", service=self._name, why=str(error))
+                self._problem = str(error)
+            await asyncio.sleep(POLL_S)
+
+    async def poll(self) -> None:
+        """Raises OSError."""
+        self._install()
+        planner, service = self._planner, self._planner.services[self._name]
+        if service.status in ("running", "promoted") and planner.now >= self._settings_due_ms:
+            self._settings_due_ms = planner.now + SETTINGS_MS
+            await self._read_settings(service.plan)
+        if service.is_active and service.status != "unknown":
+            await self._read_state()
+
+    def _install(self) -> None:
+        self._handler.parent.mkdir(0o755, exist_ok=True)
+        self._directory.mkdir(0o700, parents=True, exist_ok=True)
+        if not self._handler.exists():
+            self._handler.unlink(missing_ok=True)
+            self._handler.symlink_to(SCRIPT)
+
+    async def _read_settings(self, plan: ServicePlan) -> None:
+        configured = in_kernel = ""
+        with contextlib.suppress(OSError):  # what cannot be read is reported as missing
+            configured = await running.output_of(*drbd.dump_command(plan))
+            in_kernel = await running.output_of("drbdsetup", "show", self._resource)
+        unsafe = drbd.unsafe_settings(plan, configured, in_kernel)
+        self._planner.apply(self._name, events.SettingsRead(unsafe))
+
+    async def _read_state(self) -> None:
+        planner, name = self._planner, self._name
+        self._was_called, before = False, planner.services[name]
+        text = await running.output_of("drbdsetup", "events2", "--now", self._resource)
+        state, service = drbd.read_state(text), planner.services[name]
+        if state.is_replicating:
+            if not self._was_called and before.status == service.status == "promoted":
+                planner.apply(name, PeerDisks.CURRENT)
+        elif service.peer_disks is PeerDisks.CURRENT:
+            planner.apply(name, PeerDisks.UNKNOWN)
+        elif state.is_suspended and service.peer_disks is PeerDisks.OUTDATED:
+            await self._end_suspension(state.minors)
+
+    async def _end_suspension(self, minors: Collection[str]) -> None:
+        """This runs between two queries, so the peers stay outdated meanwhile."""
+        planner = self._planner
+        if planner.now - self._needed_ms >= exclusion.ABANDON_MS:
+            self._log.warning("drbd_disk_abandoned", service=self._name)
+            for minor in minors:
+                await running.output_of("drbdsetup", "detach", minor, "--force")
+        elif planner.now - self._granted_ms < HANDLER_EXIT_MS or not planner.may_write_alone(
+            self._name
+        ):
+            return
+        for minor in minors:
+            await running.output_of("drbdsetup", "resume-io", minor)

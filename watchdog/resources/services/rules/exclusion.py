@@ -1,0 +1,84 @@
+"""Decides when a DRBD primary may write without its secondaries.
+
+With `fencing resource-and-stonith`, a primary that loses a connection suspends its writes and calls
+the fence-peer handler. A promotion without a connection waits for the handler too. That call makes
+the peers `PeerDisks.OUTDATED`, with these effects:
+
+1. The primary begins a generation, and reports all other servers as lagging, so none can get it.
+2. It writes a record, or a claim, without replicas.
+3. The handler succeeds once no other server can be promoted by an older record (`is_binding`).
+
+The peers lag until the primary's own kernel shows them UpToDate, in a query that began after the
+last call. DRBD has then reconnected, so it ignores the result of that call, and calls again at the
+next loss. A new runner and a new promotion also begin with lagging peers, so nothing is stored.
+"""
+
+from collections.abc import Collection
+from typing import Final
+
+from watchdog.resources.services.rules import contact
+from watchdog.resources.services.rules.choice import PromotionChoice
+from watchdog.resources.services.rules.payload import ElectionState
+from watchdog.resources.services.rules.record import copies_of
+from watchdog.resources.services.rules.recorder import COVER_MS, Recorder
+from watchdog.resources.services.rules.state import ServiceState
+
+ABANDON_MS: Final = 10_000
+"""How long `may_abandon` must hold. The guardian kills the writers as soon as the lease ends."""
+
+
+def is_binding(choice: PromotionChoice, kept: Recorder, election: ElectionState) -> bool:
+    """Return True if only an operator can promote another server with its present data.
+
+    The quorums of a pair need not intersect, and a witness may keep no record. Each other server
+    must then have seen the record, or have been away for too long to trust its own copy.
+    """
+    record = kept.wanted
+    is_written = record.is_alone and record.primary == election.me and kept.stored == record
+    if not (choice.data.is_excluding and election.epoch and is_written):
+        return False
+    if record.generation < choice.rank.generation or kept.newest(election) != record:
+        return False
+    copies = copies_of(kept.name, election)
+    informed = {node for node, x in copies.items() if x.record.key == record.key}
+    if not (peer := election.pair_peer):
+        if election.is_quorum({x for x in informed if copies[x].is_stored} - {*record.exempt}):
+            return True
+        if not kept.is_confirmed(election, ()):
+            return False
+    elif peer in choice.absent and (election.peer_exited or peer in election.declared_off):
+        return True
+    limit_ms = COVER_MS + contact.latest_takeover_ms(election)
+    others = {*choice.instances, *choice.absent} - informed - {election.me}
+    return all(choice.absent.get(node, 0) > limit_ms for node in others)
+
+
+def unheard_witness(choice: PromotionChoice, election: ElectionState) -> str:
+    """Return a witness whose copy of the record may predate this node's election, or "".
+
+    A vote can overtake the heartbeat that carries the last exclusion. The copies of the servers
+    are recent, because they come with the answer to the probe.
+    """
+    if not choice.service.plan.is_drbd or choice.rank.is_forced:
+        return ""
+    late = {
+        x.name for x in election.peers if x.payload and x.payload.sees not in (None, election.me)
+    }
+    others = {x.name for x in election.peers if x.payload} - late
+    return "" if election.is_quorum(others) else min(late, default="")
+
+
+def may_abandon(
+    service: ServiceState, services: Collection[ServiceState], uncontained: Collection[str]
+) -> bool:
+    """Return True if the suspended disk of `service` may be detached, as in a power failure.
+
+    Without the lease no exclusion can follow, and nothing on the disk can stop. DRBD reports the
+    writes that were under way as done, so no service may be left that could acknowledge them.
+    """
+    has_writer = any(
+        x.epoch or x.plan.beyond_kill or x.plan.name in uncontained
+        for x in services
+        if x.is_active and not x.plan.is_drbd
+    )
+    return service.state in ("failed", "stop_failed") and not (service.epoch or has_writer)
