@@ -32,7 +32,8 @@ FROZEN: Final = Path(__file__).parent / "frozen"
 BEACON: Final = next(message for message in FULL if isinstance(message, Beacon))
 HELLO: Final = next(message for message in FULL if isinstance(message, Hello))
 GROWN: Final = samples.GROWN | {
-    "Hello-facts": replace(HELLO, facts=(("role", b'{"vip_count":1}'), ("served", b"{}")))
+    "Hello-facts": replace(HELLO, facts=(("role", b'{"vip_count":1}'), ("served", b"{}"))),
+    "Hello-startup": replace(HELLO, startup="candidate"),
 }
 
 

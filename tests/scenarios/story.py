@@ -15,6 +15,7 @@ from tests.scenarios.gate import Gate
 from tests.scenarios.machine import Disk, Machine, Plan, mac_of
 from tests.scenarios.world import World
 from tests.simulation.earlier_version import downgrade
+from tests.simulation.lifecheck import check_state
 from tests.unit.watchdog.core.support import unchanged
 from watchdog.child.packets import ASK_ECHO, ASK_NEIGHBOUR
 from watchdog.child.resource_api import KEEPER
@@ -362,6 +363,10 @@ class Story:
             node = self.machine(name).node
             assert node is not None
             downgrade(node)
+
+    def do_check(self, name: str, *words: str) -> None:
+        """`check a unknown|up|down [ON_FAIL [WHEN]]`: the state of the check that a publishes."""
+        self.machine(name).post(check_state(*words))
 
     def do_veto(self, name: str, reason: str = "") -> None:
         """`veto a no-gateway`: a check of a wants another node to lead. `veto a`: no longer."""

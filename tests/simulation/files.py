@@ -38,6 +38,7 @@ class ConfigFile:
     preparation_ns: int = PREPARATION_NS
     two_node: str = ""
     takeover: bool = False
+    has_postgresql: bool = False
 
 
 def address_of(index: int) -> str:
@@ -103,6 +104,7 @@ def settings_for(
         two_node=file.two_node,
         takeover=file.takeover,
         fence_delay_ns=SECOND,
+        start_wait_ns=0 if file.has_postgresql else file.timing.start_wait_ns,
     )
     if stored is None:
         return settings

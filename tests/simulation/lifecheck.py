@@ -8,8 +8,16 @@ from collections.abc import Callable
 
 from watchdog.core import events
 from watchdog.core.events import LIFECHECK, Verdict
+from watchdog.status import facts
+from watchdog.status.role import CHECKS, ChecksFact
 
 WHY = "simulated"
+
+
+def check_state(state: str, on_fail: str = "release", when: str = "always") -> events.FactReported:
+    """The event that publishes the state of a node's only check."""
+    fact = ChecksFact(rows=[["web", state, on_fail, when]], is_silent=False)
+    return events.FactReported(CHECKS, facts.encode(fact))
 
 
 class Lifecheck:
@@ -23,6 +31,8 @@ class Lifecheck:
         self.handicap = 0
         self.veto = ""
         self.elsewhere = ""
+        self.check = ""
+        """The state of the check that a new node process publishes; "" if it has none."""
         self.is_running = True
 
     def set_health(self, *, healthy: bool) -> None:
@@ -71,6 +81,8 @@ class Lifecheck:
         if not self.is_running:
             return
         tell(self._own())
+        if self.check:
+            tell(check_state(self.check))
         for name in sorted(self.dead):
             tell(events.LifecheckReported(name, Verdict.DEAD, WHY))
         if self.handicap or self.veto or self.elsewhere:

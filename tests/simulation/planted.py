@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from watchdog.core.election import voter as voter_module
 from watchdog.core.election.bootstrap import Bootstrap
+from watchdog.core.election.cluster_start import ClusterStart
 from watchdog.core.election.guardian_state import GuardianState, LeaseRound
 from watchdog.core.election.handover import AdvanceVotes, Handover, HandoverPreparation
 from watchdog.core.election.leadership import Candidacy, Leadership, Lease
@@ -21,6 +22,7 @@ from watchdog.core.events import LinkOpened, Verdict
 from watchdog.core.health.eligibility import Eligibility
 from watchdog.core.health.local import LocalHealth
 from watchdog.core.maintenance import Maintenance
+from watchdog.core.members import roster as roster_module
 from watchdog.core.members.changes import MemberChanges, MemberLists, VoteRemoval
 from watchdog.core.members.membership import Membership, votes_of
 from watchdog.core.messages import Release
@@ -63,6 +65,10 @@ class Plant:
                 yield
         finally:
             setattr(self.owner, self.attribute, right)
+
+
+def _always_false(_: Function) -> Function:
+    return lambda *_: False
 
 
 def _promise_ignored(right: Function) -> Function:
@@ -510,7 +516,7 @@ PLANTS: Final = (
         "credit",
         _older_incarnation,
         "grants to an older incarnation",
-        first_seed=18,
+        first_seed=39,
     ),
     Plant(
         "promise forgotten in IN_NW_TROUBLE",
@@ -567,7 +573,7 @@ PLANTS: Final = (
         StableStore,
         "holds_promise",
         _length_not_saved,
-        first_seed=4,
+        first_seed=8,
     ),
     Plant(
         "a longer promise is forgotten at once",
@@ -593,6 +599,23 @@ PLANTS: Final = (
     Plant("a verdict ends a promise", LocalHealth, "reported", _verdict_ends_promise, first_seed=4),
     Plant(
         "a sick coordinator just stops leading", LocalHealth, "_leave", _sick_is_off, first_seed=5
+    ),
+    Plant(
+        "the first to be ready leads",
+        ClusterStart,
+        "_may_outrank",
+        _always_false,
+        "staggered starts",
+        first_seed=3,
+    ),
+    Plant("the start never ends", ClusterStart, "_is_over", _always_false, "staggered starts"),
+    Plant(
+        "a pending check counts as passed",
+        roster_module,
+        "has_pending_check",
+        _always_false,
+        "staggered starts",
+        first_seed=4,
     ),
     Plant("promise counted by the faster clock", voter_module, "elapsed_lo", _other_clock),
     Plant(

@@ -21,6 +21,7 @@ from tests.simulation import (
 from tests.simulation.context import CheckerHooks, SimulationContext, Violation
 from tests.simulation.faults import FAULTS
 from tests.simulation.files import NAMES, ConfigFile, digest_of, grown, members_of
+from tests.simulation.first_election import BestNodeWins
 from tests.simulation.heap import Heap
 from tests.simulation.machine import Machine
 from tests.simulation.member_checkers import QuorumsIntersect
@@ -179,6 +180,8 @@ class World:
 
     def run(self) -> None:
         """Run all rounds."""
+        if not (self.file.has_postgresql or self.file.has_service):  # their data ranks first
+            BestNodeWins(self, self.voters)
         for number in range(1, self.mix.rounds + 1):
             self.is_faulting = True
             self.heap.after(self._gap(), self._nemesis)

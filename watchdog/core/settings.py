@@ -80,6 +80,8 @@ class Settings:
     fence_delay_ns: int = 5 * SECOND
     has_replicated_data: bool = False
     """This node manages PostgreSQL or a promotable service."""
+    start_wait_ns: int = 0
+    """How long to wait for a better candidate when the cluster starts; 0 for no wait."""
 
     def first_list(self) -> tuple[Membership, bytes]:
         """Return the member list as it was at startup, and its digest."""

@@ -309,6 +309,8 @@ _ElectionInfo = Literal[
     "state_loaded",
     # lost state was recovered from the peers
     "recovered",
+    # the cluster is starting, and the node waits up to `limit_ms` for better ones: `waits_for`
+    "candidacy_postponed",
     # the node requests votes
     "stands",
     # it has won the election

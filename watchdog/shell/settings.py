@@ -160,6 +160,8 @@ def _settings(plan: Plan, members: Iterable[MemberPlan]) -> Settings:
         fence_delay_ns=node.fence_delay_ms * MS,
         has_replicated_data=node.postgresql is not None
         or any(service.where == "promoted" for service in node.services),
+        # The data alone decides which PostgreSQL server leads.
+        start_wait_ns=0 if node.postgresql else plan.timing.start_wait_ns,
     )
 
 

@@ -4,8 +4,8 @@ They let all nodes report the same status. Each fact is a TypedDict, and has a n
 is sent as JSON in the `facts` field of the HELLO message, so a new topic or key needs no change of
 the protocol.
 
-No vote, lease or eligibility depends on a fact. Facts about external addresses do affect the order
-of candidates, and can postpone a failback.
+No vote, lease or eligibility depends on a fact. Facts about checks and external addresses do affect
+the order of candidates, and can postpone a failback.
 """
 
 import json

@@ -65,6 +65,15 @@ def checks_of(published: facts.Facts) -> Sequence[CheckStatus]:
     return _decoded(published.get(CHECKS, b""))
 
 
+def has_pending_check(published: facts.Facts) -> bool:
+    """Return True if a check that can move the VIPs has not passed, but has no effect yet."""
+    return any(
+        one["verdict"] == "unknown" or (one["verdict"], one["on_fail"]) == ("down", "restart")
+        for one in checks_of(published)
+        if one["when"] == "always" and one["on_fail"] != "report"
+    )
+
+
 @lru_cache(maxsize=64)
 def _decoded(data: bytes) -> Sequence[CheckStatus]:
     fact = facts.read({CHECKS: data}, CHECKS, ChecksFact)

@@ -12,9 +12,11 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from watchdog.timing.instant import MS
+from watchdog.timing.instant import MS, SECOND
 
 STANDBY_GAPS: Final = (3, 2)
+START_SPREAD_NS: Final = 5 * SECOND
+"""How much later than the others the preferred node of a starting cluster may start."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,6 +77,11 @@ class Timing:
         limit_ns = self.promise_ns - self.beacon_ns
         fits = (gap for gap in STANDBY_GAPS if self.reach_after(gap * self.beacon_ns) < limit_ns)
         return next(fits, 1)
+
+    @property
+    def start_wait_ns(self) -> int:
+        """How long a starting cluster waits for a better candidate, which must first sit out."""
+        return START_SPREAD_NS + self.promise_ns
 
     def reach_after(self, gap_ns: int) -> int:
         """Return the timeout for a peer that sends every `gap_ns`.

@@ -225,6 +225,7 @@ LAYOUTS: Final = (
         deciding=added(FLAG),
         standby_gap_ms=added(U64),
         facts=added(many(pair(NAME, PIECE))),
+        startup=added(TEXT),
     ),
     _layout(
         2,

@@ -57,7 +57,9 @@ class PostgresWorld(World):
 
     def _new_machine(self, name: str) -> PostgresMachine:
         handover_ns = (DRAIN_MS + HANDOVER_MS) * MS
-        self.file = replace(self.file, ready_wait_ns=READY_WAIT_NS, preparation_ns=handover_ns)
+        self.file = replace(
+            self.file, ready_wait_ns=READY_WAIT_NS, preparation_ns=handover_ns, has_postgresql=True
+        )
         return self.machine_class(self, name, self.file)
 
     def _watch_handovers(self) -> None:

@@ -47,7 +47,7 @@ class Bootstrap:
         """The peers that have replied to the latest query, whatever their member list."""
         self._rid = 0
         self._is_asked = False
-        self._is_forced = False
+        self.is_forced = False
         self._first_asked_ns = now.boot_ns
         self._has_waited_longest = False
         """Whether every lease that this node may have supported before it started has expired."""
@@ -118,7 +118,7 @@ class Bootstrap:
         """Stop waiting for missing nodes (`quorumdog form`). Return False if not bootstrapping."""
         if self.recovery is not RecoveryState.AMNESIAC:
             return False
-        self._is_forced = True
+        self.is_forced = True
         return True
 
     def may_form(self, now: Instant) -> bool:
@@ -315,7 +315,7 @@ class Bootstrap:
         is_late = now.boot_ns - self._first_asked_ns >= ctx.timing.beacon_ns
         remembered = remembering and is_late  # recovery that keeps the term goes first
         is_enough = (remembered and self._is_list_known()) or self._have_all_answered()
-        if weights.has_quorum([ctx.me, *self._answers]) and (is_enough or self._is_forced):
+        if weights.has_quorum([ctx.me, *self._answers]) and (is_enough or self.is_forced):
             # A new disk often comes with a new machine, whose clock may be years behind.
             walls = [reply.wall_ms for reply in self._answers.values()]
             self._recover(max([*terms, *walls, ctx.guardian.last_epoch, self.unix_ms(now)]), now)

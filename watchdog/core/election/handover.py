@@ -566,7 +566,7 @@ class Handover:
         refusing = [name for name, why in leadership.lease.refusals.items() if why == "promise"]
         hellos = [roster.peers[name].hello for name in refusing]
         promised_ms = [hello.promise_ms for hello in hellos if hello is not None]
-        for name in roster.preferred_to_leader((False, 0, -1, -(2**31)), now):
+        for name in roster.preferred_to_leader((False, -1, -1, -(2**31)), now):
             hello = roster.peers[name].hello
             if hello is None or hello.hard_ms >= hard_ms:
                 continue

@@ -18,6 +18,7 @@ from watchdog.conditions.catalog import has_trait
 from watchdog.conditions.codes import Code
 from watchdog.conditions.model import Trait
 from watchdog.core.components import NodeComponents
+from watchdog.core.election.cluster_start import ClusterStart
 from watchdog.core.election.departures import stop_limit_ms
 from watchdog.core.events import FactReported, SelfTested
 from watchdog.core.health.verdicts import NOT_SEEN
@@ -129,8 +130,9 @@ Digests = tuple[tuple[str, bytes], ...]
 class HelloSender:
     """Builds this node's status message, and decides when each peer gets it."""
 
-    def __init__(self, parts: NodeComponents) -> None:
+    def __init__(self, parts: NodeComponents, cluster_start: ClusterStart) -> None:
         self._parts = parts
+        self._cluster_start = cluster_start
         self._count = 0
         self._next_ns = 0
         self._sent: Snapshot | None = None
@@ -172,6 +174,7 @@ class HelloSender:
             "two_node_stored": parts.deciding_vote.mode == (parts.ctx.settings.two_node or None),
             "deciding": parts.deciding_vote.is_held,
             "facts": parts.facts,
+            "startup": str(self._cluster_start.phase),
         }
         return Snapshot(
             fields,

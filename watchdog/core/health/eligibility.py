@@ -24,10 +24,9 @@ from watchdog.core.context import NodeContext
 from watchdog.core.events import VipLinksChanged
 from watchdog.core.maintenance import Maintenance, attribution
 from watchdog.core.members.membership import MemberRole
-from watchdog.core.members.roster import Order, health_rank
+from watchdog.core.members.roster import Order, health_rank, readiness_rank
 from watchdog.core.messages import Hello
 from watchdog.status import legacy
-from watchdog.status.external import count_obtainable
 from watchdog.status.reasons import Reason, ReasonCode
 from watchdog.timing.instant import MS, SECOND, Instant, earliest_after
 from watchdog.timing.intervals import Timing
@@ -337,11 +336,11 @@ class Eligibility:
         """Return this node's rank as a candidate; greater is better."""
         me = self._ctx.roster.me
         is_behind = self.is_standing_down(now) or self.is_vetoed
-        addresses = count_obtainable(me.name, self._ctx.roster.own_facts)
+        readiness = readiness_rank(me.name, self._ctx.roster.own_facts)
         health = health_rank(
             self.vip_links.down, is_called_dead=self.is_called_dead, is_behind=is_behind
         )
-        return (health, addresses, self.priority, -me.order)
+        return (health, readiness, self.priority, -me.order)
 
     def next_change_ns(self, now: Instant) -> int | None:
         """Return the BOOTTIME at which the next temporary restriction expires, if any."""

@@ -17,6 +17,7 @@ from watchdog.core.messages import PROTOCOL, Hello
 from watchdog.core.settings import Member, Settings, promise_covers
 from watchdog.status import external, phrasing
 from watchdog.status.facts import Facts
+from watchdog.status.role import has_pending_check
 from watchdog.timing.instant import MS, Instant
 
 INCARNATIONS_MAX: Final = 16
@@ -85,12 +86,12 @@ class PeerState:
 
 
 Order = tuple[int, int, int, int]
-"""A candidate's rank: (health, number of external addresses that it can obtain, priority, negated
-position in the list). Greater is better.
+"""A candidate's rank: (`health_rank`, `readiness_rank`, priority, negated position in the list).
 
-Health is the result of `health_rank`.
+Greater is better.
 """
 CALLED_DEAD_RANK: Final = -1
+UNCHECKED_RANK: Final = -(1 << 16)
 
 
 def health_rank(vips_down: int, *, is_called_dead: bool, is_behind: bool) -> int:
@@ -101,6 +102,17 @@ def health_rank(vips_down: int, *, is_called_dead: bool, is_behind: bool) -> int
     if vips_down or is_called_dead:
         return CALLED_DEAD_RANK - vips_down
     return not is_behind
+
+
+def readiness_rank(name: str, facts: Facts) -> int:
+    """Rank a node by whether its checks have passed, then by the external addresses it can get."""
+    addresses = external.count_obtainable(name, facts)
+    return addresses + (UNCHECKED_RANK if has_pending_check(facts) else 0)
+
+
+def is_checked(order: Order) -> bool:
+    """Return True unless a check of the node with this rank has yet to pass."""
+    return order[1] >= 0
 
 
 class Roster:
@@ -386,8 +398,8 @@ class Roster:
             return (False, 0, peer.member.priority, -peer.member.order)
         is_dead, is_behind = name in self.called_dead, hello.standing_down or hello.vetoed
         health = health_rank(hello.vips_down, is_called_dead=is_dead, is_behind=is_behind)
-        addresses = external.count_obtainable(name, self.facts_of(name))
-        return (health, addresses, hello.priority, -peer.member.order)
+        readiness = readiness_rank(name, self.facts_of(name))
+        return (health, readiness, hello.priority, -peer.member.order)
 
     def better_than(self, order: Order, now: Instant) -> list[str]:
         """Return the peers that could lead and rank higher than `order`, the best first."""
@@ -398,9 +410,11 @@ class Roster:
         """Return the peers to which a leader of rank `order` may yield, the best first.
 
         External addresses only sort the result, because a failed query must not cause a move.
+        Likewise, a pending check can prevent a move, but not cause one.
         """
         ranks = {name: self.order_of(name) for name in self.peers if self.is_candidate(name, now)}
-        names = [n for n, rank in ranks.items() if (rank[0], rank[2:]) > (order[0], order[2:])]
+        own = order[0], is_checked(order), order[2:]
+        names = [n for n, x in ranks.items() if (x[0], is_checked(x) and own[1], x[2:]) > own]
         return sorted(names, key=self.order_of, reverse=True)
 
     def stopping_peers(self) -> dict[str, Hello]:

@@ -154,6 +154,7 @@ def test_only_fields_with_a_default_may_be_missing() -> None:
         ("Hello", "config_digests"): (),
         ("Hello", "unfit"): "",
         ("Hello", "unfit_code"): "",
+        ("Hello", "startup"): "",
         ("Release", "reason_code"): "",
         ("Hello", "vetoed"): False,
         ("Hello", "unwatched"): False,
