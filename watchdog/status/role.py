@@ -68,7 +68,8 @@ def checks_of(published: facts.Facts) -> Sequence[CheckStatus]:
 def has_pending_check(published: facts.Facts) -> bool:
     """Return True if a check that can move the VIPs has not passed, but has no effect yet."""
     return any(
-        one["verdict"] == "unknown" or (one["verdict"], one["on_fail"]) == ("down", "restart")
+        one["verdict"] == "unknown"
+        or (one["verdict"] == "down" and one["on_fail"].startswith("restart"))
         for one in checks_of(published)
         if one["when"] == "always" and one["on_fail"] != "report"
     )
