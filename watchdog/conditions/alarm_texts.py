@@ -110,7 +110,7 @@ YIELDS_TO_RIVAL: Final = cluster.SPLIT_BRAIN.variant(
     cause="{peer} leads too, from term {term}: this node resigns", remedy=""
 )
 RIVAL_KNOWN: Final = cluster.SPLIT_BRAIN.variant(
-    cause="{peer} knows a later coordinator, from term {term}: this node resigns", remedy=""
+    cause="{peer} knows a later coordinator: this node resigns", remedy=""
 )
 RIVAL_WITHOUT_VOTE: Final = cluster.SPLIT_BRAIN.variant(
     cause="{peer} leads although its vote was removed; this node resigns", remedy=""

@@ -46,8 +46,8 @@ class NodeComponents:
     ) -> None:
         self.state = NodeState()
         self.leadership: Leadership | None = None
-        self.led_epoch = 0
-        """The last epoch in which this process was elected."""
+        self.leader_epoch = 0
+        """The epoch of the leader that this process has last followed or been."""
         self.has_exited = False
         self.lateness = LagAccumulator()
         self.hook_digests: tuple[tuple[str, bytes], ...] = ()
@@ -113,7 +113,7 @@ class NodeComponents:
         assert ballot is not None, "won without a ballot"
         self.candidacy.ballot = self._promotion_until_ns = None
         self.leadership = Leadership(self.ctx, self.eligibility, self.probe, ballot, now)
-        self.led_epoch = ballot.term
+        self.leader_epoch = ballot.term
         self.out.log("elected", term=ballot.term, votes=",".join(sorted(ballot.votes)))
         self.leadership.beacon(now)
 

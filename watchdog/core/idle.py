@@ -118,7 +118,6 @@ class IdlePeriod:
             parts.ctx.settings.two_node
             or parts.deciding_vote.mode
             or self._members.is_in_progress
-            or (parts.leadership and parts.leadership.outbid)
             or parts.handover.offer
             or parts.handover.votes.named
             or self._may_fail_back(now)

@@ -206,6 +206,10 @@ class Vote:
     digest: bytes
     transfer: Tenure | None = None
     """The leader that has handed over to the sender; its Release may arrive after this request."""
+    epoch: int = 0
+    """In a re-election, the epoch that it continues. Versions up to 0.5.0 send none."""
+    voter_inc: bytes | None = None
+    """In a re-election, the only process of the voter that may grant it."""
 
 
 @dataclass(frozen=True, slots=True)

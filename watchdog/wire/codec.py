@@ -248,6 +248,8 @@ LAYOUTS: Final = (
         hard_ms=MS,
         digest=DIGEST,
         transfer=maybe(TENURE),
+        epoch=added(U64),
+        voter_inc=added(maybe(INC)),
     ),
     _layout(
         5,

@@ -84,8 +84,10 @@ class WriteChecker:
         return now - self._since.get(fact, now) >= NOTICE_NS
 
     def on_acknowledged(self, write: Write) -> None:
-        if any(x.machine.is_stale and write.is_in(x.data.written) for x in self._world.servers):
-            return  # only fencing keeps a resumed virtual machine from accepting it
+        running = (x for x in self._world.servers if x.process)
+        holders = [x for x in running if write.is_in(x.process.received)]
+        if len(holders) == 1 and holders[0].machine.is_stale:
+            return  # no replica has confirmed it, and only fencing stops a resumed machine
         self.acknowledged[write] = self.last_write_ns = self._world.heap.now
 
     def on_forced(self, server: Server) -> None:

@@ -28,7 +28,7 @@ def plant() -> None:
 
     def dispatch(talk: PeerHandler, peer: str, message: Any, now: Any) -> None:
         if isinstance(message, PreVote | Vote | Beacon):
-            talk._ctx.voter.promise = talk._parts.resources.followed = None
+            talk._ctx.voter.promise, talk._parts.leader_epoch = None, 0
         right(talk, peer, message, now)
 
     def refusal_in_any_term(voter: Voter, beacon: Beacon, now: Any) -> str:

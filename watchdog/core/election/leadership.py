@@ -25,7 +25,7 @@ held earlier must be confirmed, and no other host may answer for a VIP.
 
 from collections import OrderedDict
 from collections.abc import Collection
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import Enum
 from typing import Final
 
@@ -65,6 +65,8 @@ class Lease:
         """The digest of the member list on each voter's disk, from its latest acknowledgement."""
         self.refusals: dict[str, str] = {}
         """Why each voter has rejected a heartbeat since its last acknowledgement."""
+        self.started_after: dict[str, int] = {}
+        """For each peer whose process is newer than this tenure, the round before it."""
 
     def open_round(self, now: Instant) -> OpenRound:
         """Start a lease renewal, which the privileged process must register before it is sent."""
@@ -190,14 +192,15 @@ class Lease:
             return 0
         return self._ctx.timing.soft_ns - elapsed_hi(now, self.start.s)
 
-    @property
-    def newest_round(self) -> int:
-        return self.newest.round if self.newest else 0
+    def peer_started(self, peer: str) -> None:
+        self.started_after[peer] = self.newest.round if self.newest else 0
 
-    @property
-    def granted_round(self) -> int:
-        """The number of the newest heartbeat that a quorum has acknowledged; 0 if there is none."""
-        return self.start.round if self.start else 0
+    def may_have_forgotten(self, peer: str) -> bool:
+        """Return True if `peer` has restarted since the last heartbeat that a quorum granted.
+
+        If this machine's clocks stood still, its former process may have followed a successor.
+        """
+        return self.start is None or self.start.round <= self.started_after.get(peer, 0)
 
     @property
     def is_granted(self) -> bool:
@@ -670,10 +673,6 @@ class Leadership:
         """
         self._reelection: Reelection | None = None
         self._reelected: Instant | None = None
-        self.outbid: tuple[int, int] | None = None
-        """A voter's higher term, and the last heartbeat sent before this node learned of it."""
-        self._started_after: dict[str, int] = {}
-        """For each peer whose process is newer than this leadership, the heartbeat before it."""
         self.lease.recount()  # the votes already count toward the lease
 
     # --- heartbeats and their acknowledgements
@@ -733,12 +732,8 @@ class Leadership:
 
     def _may_have_held_vips(self, peer: str) -> bool:
         """Return True if `peer`, which follows only now, may have been a paused leader."""
-        is_older = peer not in self._started_after
+        is_older = peer not in self.lease.started_after
         return is_older and self._ctx.guardian.is_on and self._ctx.roster.pair_peer is None
-
-    def peer_started(self, peer: str) -> None:
-        """Record that `peer` has a new process, which remembers no successor of this leader."""
-        self._started_after[peer] = self.lease.newest_round
 
     def has_beacon_quorum(self) -> bool:
         """Return True if a quorum has acknowledged a heartbeat since this node was elected."""
@@ -760,7 +755,6 @@ class Leadership:
         start = self.lease.start
         if start is None or self.lease.left_ns(now) <= 0:
             return
-        self._reelect_if_renewed(now)
         if self.phase is LeadershipPhase.ELECTED:
             self._escalate_if_allowed(start, now)
         elif moved or self._extended_to != start:
@@ -846,11 +840,7 @@ class Leadership:
     # --- re-election in place
 
     def reelect(self, nack: Nack, now: Instant) -> None:
-        """Have this leader re-elected in a term above that of the voter that rejected it.
-
-        That term may be a successor's, if this machine's clocks stood still. So the re-election
-        begins only when a quorum has acknowledged the latest heartbeat.
-        """
+        """Have this leader re-elected in a term above that of the voter that rejected it."""
         timing = self._ctx.timing
         if self._reelected is not None and elapsed_hi(now, self._reelected) < timing.soft_ns:
             return
@@ -858,18 +848,13 @@ class Leadership:
             return
         if self._reelection is not None and self._reelection.term > nack.term:
             return  # starting again would discard the disk writes that are in progress
-        self.outbid = self.outbid or (nack.term, self.lease.newest_round)
-        self._reelect_if_renewed(now)
-
-    def _reelect_if_renewed(self, now: Instant) -> None:
-        if self.outbid is not None and self.lease.granted_round >= self.outbid[1]:
-            self.reelect_above(self.outbid[0], now)
+        self.reelect_above(nack.term, now)
 
     def reelect_above(self, term: int, now: Instant) -> None:
         """Start a re-election of this leader in a term above `term`."""
         store = self._ctx.store
         store.vote(max(store.term, term) + 1, self._ctx.me)
-        self._reelected, self.outbid = now, None
+        self._reelected = now
         self._reelection = Reelection(store.term, now)
 
     def pending_term(self) -> int | None:
@@ -894,11 +879,13 @@ class Leadership:
             sent=now,
             hard_ms=ctx.timing.hard_ms,
             digest=ctx.roster.digest,
+            epoch=self.epoch,
         )
         for peer in ctx.roster.peers:
-            is_renewed = self.lease.granted_round > self._started_after.get(peer, 0)
-            if peer not in pending.votes and is_renewed:
-                ctx.send(peer, vote, now)
+            inc = ctx.roster.current_inc(peer)
+            must_wait = self.lease.may_have_forgotten(peer) and not ctx.roster.pair_peer
+            if inc is not None and peer not in pending.votes and not must_wait:
+                ctx.send(peer, replace(vote, voter_inc=inc), now)
 
     def _count_reelection(self, pending: Reelection, peer: str) -> None:
         pending.votes.add(peer)

@@ -13,12 +13,12 @@ from watchdog.conditions import alarm_texts
 from watchdog.conditions.alarms import AlarmName
 from watchdog.core.components import NodeComponents
 from watchdog.core.election.leadership import Leadership
-from watchdog.core.messages import Beacon, Nack, Release
+from watchdog.core.messages import Beacon, Nack, Release, Vote
 from watchdog.status.reasons import Reason, ReasonCode
 from watchdog.timing.instant import Instant
 
 SUPERSEDED: Final = "superseded"
-"""The reason of a rejection whose term is the epoch of a later leader."""
+"""The reason of a rejection by a voter that knows a later epoch. Its term is at least that."""
 
 
 class Rivals:
@@ -30,11 +30,20 @@ class Rivals:
 
     def rejection_of(self, beacon: Beacon) -> Nack | None:
         """Return this voter's reply if it has followed or been a successor of the sender."""
-        parts, followed = self._parts, self._parts.resources.followed
-        epoch = max(parts.led_epoch, followed.epoch if followed else 0)
-        if epoch <= beacon.epoch or parts.roster.pair_peer or not self._has_same_members(beacon):
+        if not self._is_superseded(beacon.epoch) or not self._has_same_members(beacon):
             return None
-        return Nack(epoch, leading=True, reason=SUPERSEDED)
+        # Up to version 0.5.0, a leader resigns only for a term above its own.
+        term = max(self._parts.leader_epoch, beacon.term + 1)
+        return Nack(term, leading=True, reason=SUPERSEDED)
+
+    def bars_reelection(self, vote: Vote) -> bool:
+        """Return True if `vote` could continue a tenure that has had a successor."""
+        if not vote.epoch:
+            return False
+        return vote.voter_inc != self._ctx.inc or self._is_superseded(vote.epoch)
+
+    def _is_superseded(self, epoch: int) -> bool:
+        return epoch < self._parts.leader_epoch and not self._parts.roster.pair_peer
 
     def beaconed(self, peer: str, beacon: Beacon, leadership: Leadership, now: Instant) -> None:
         """Handle another leader's heartbeat. One with a lower term may merely be delayed."""
@@ -58,7 +67,7 @@ class Rivals:
             if nack.term > leadership.term:
                 self._yield(peer, nack.term, now)
         elif nack.term > leadership.epoch:
-            parts.out.raise_alarm(alarm_texts.RIVAL_KNOWN.report(peer=peer, term=nack.term))
+            parts.out.raise_alarm(alarm_texts.RIVAL_KNOWN.report(peer=peer))
             parts.candidacy.hint(nack.term)
             parts.resign(Reason.of(ReasonCode.SPLIT_BRAIN), now)
 

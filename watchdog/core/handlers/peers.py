@@ -157,8 +157,9 @@ class PeerHandler:
             return  # it has reported its own removal
         before, inc = roster.peers[peer].hello, roster.peers[peer].inc
         is_accepted = roster.hello_received(peer, hello, now)
-        if roster.peers[peer].inc != inc and self._parts.leadership is not None:
-            self._parts.leadership.peer_started(peer)
+        claim = self._parts.leadership or self._parts.candidacy.ballot
+        if roster.peers[peer].inc != inc and claim is not None:
+            claim.lease.peer_started(peer)
         if not is_accepted:
             self._vote_removal.hello_received(peer, hello, now)
             return
@@ -181,6 +182,8 @@ class PeerHandler:
         if vote.tenure.node != peer:
             return
         self._vote_removal.check_for_rival(peer, vote, now)
+        if self._rivals.bars_reelection(vote):
+            return
         # The successor's request may overtake the old leader's release, so it implies that release.
         if vote.transfer is not None and vote.transfer.node in self._ctx.roster.peers:
             implied = Release(vote.transfer, vote.term, peer, gone=False, was_on=True)
@@ -227,6 +230,7 @@ class PeerHandler:
             store.adopt(beacon.term)
         voter.give(beacon.tenure, beacon.round, now, beacon.hard_ms)
         parts.resources.followed = beacon
+        parts.leader_epoch = beacon.epoch
         parts.probe.another_node_leads()
         self._answer(peer, beacon, now, is_vote=False)
 

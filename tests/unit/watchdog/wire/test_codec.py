@@ -194,6 +194,8 @@ def test_only_fields_with_a_default_may_be_missing() -> None:
         ("Hello", "membership"): None,
         ("Grant", "stored"): None,
         ("Vote", "transfer"): None,
+        ("Vote", "epoch"): 0,
+        ("Vote", "voter_inc"): None,
         ("Release", "was_on"): False,
         ("Release", "reason"): "",
         ("Release", "prepared"): 0,

@@ -2,31 +2,71 @@
 
 from dataclasses import replace
 
+import pytest
+
 from tests.unit.watchdog.core.rig import alarms, all_of, leader, standby
 from tests.unit.watchdog.core.support import (
     BEACON_MS,
+    PROMISE_MS,
     beacon,
     hello,
     inc_of,
     release,
     sent,
     settings,
+    tenure,
 )
 from watchdog.child import packets
 from watchdog.core import events as ev
-from watchdog.core.messages import Beacon, Nack, Vote
+from watchdog.core.messages import Beacon, Grant, Nack, Vote
 from watchdog.status.reasons import Reason, ReasonCode
 
 
-def test_a_higher_term_starts_a_reelection_only_after_a_renewal():
+def test_a_voter_that_the_quorum_needs_reelects_the_leader():
     rig = leader()
+    rig.cut.add("b")
     rig.unanswered.add(Beacon)
     rig.advance(BEACON_MS)
     rig.hear("c", Nack(20, leading=False, reason="term"))
-    assert sent(rig.advance(BEACON_MS), Vote) == []
-    rig.unanswered.clear()
-    rig.advance(BEACON_MS)
     assert rig.parts.leadership.term == 21
+
+
+def test_a_pair_asks_even_a_restarted_voter_at_once():
+    rig = leader(settings(names="ab"))
+    rig.unanswered.add(Beacon)
+    rig.hear("b", hello("b", life=1), life=1)
+    assert sent(rig.hear("b", Nack(20, leading=False, reason="term"), life=1), Vote)
+
+
+@pytest.mark.parametrize(
+    ("followed", "life", "is_granted"), [(8, 0, True), (9, 0, False), (8, 1, False)]
+)
+def test_only_the_asked_process_reelects_and_only_if_it_knows_no_successor(
+    followed, life, is_granted
+):
+    ask = dict(sent(leader().hear("c", Nack(20, leading=False, reason="term")), Vote))["c"]
+    rig = standby()
+    rig.hear("c", beacon("c", term=followed))
+    rig.advance(2 * PROMISE_MS)
+    effects = rig.hear("b", replace(ask, tenure=tenure("b"), voter_inc=inc_of("a", life)))
+    assert bool(sent(effects, Grant)) is is_granted
+    assert (ask.epoch, ask.voter_inc) == (8, inc_of("c"))
+
+
+def test_a_pair_member_that_follows_an_older_epoch_still_does_with_a_third_node():
+    rig = leader(settings(names="ab"))
+    rig.parts.resign(Reason.of(ReasonCode.DRAINED), rig.now)
+    rig.step(ev.Ticked())
+    assert sent(rig.hear("b", beacon("b", term=20, epoch=7)), Grant)
+    rig.parts.roster.pair_peer = None
+    assert sent(rig.hear("b", beacon("b", term=20, number=3, epoch=7)), Grant)
+
+
+def test_a_superseded_leader_is_next_elected_in_an_epoch_that_the_voter_accepts():
+    rig = leader()
+    rig.hear("b", Nack(40, leading=True, reason="superseded"))
+    rig.advance(5000)
+    assert rig.parts.leadership.epoch == 41
 
 
 def test_a_restarted_voter_is_asked_to_reelect_only_after_a_renewal():
@@ -44,7 +84,7 @@ def test_a_former_successor_rejects_an_older_epoch_in_any_term():
     rig.parts.resign(Reason.of(ReasonCode.DRAINED), rig.now)
     rig.step(ev.Ticked())
     effects = rig.hear("b", replace(beacon("b", term=20), epoch=7))
-    assert sent(effects, Nack) == [("b", Nack(8, leading=True, reason="superseded"))]
+    assert sent(effects, Nack) == [("b", Nack(21, leading=True, reason="superseded"))]
 
 
 def test_the_term_that_a_rival_of_version_0_5_invents_is_not_remembered():
