@@ -35,6 +35,7 @@ class PostgresqlCode(StrEnum):
     LAG_EXCEEDED = "lag_exceeded"
     LIBRARY_MISSING = "library_missing"
     LOCALE_MISSING = "locale_missing"
+    LOGICAL_DECODING_AHEAD = "logical_decoding_ahead"
     LOGICAL_DECODING_WAITS = "logical_decoding_waits"
     LOGICAL_SLOTS = "logical_slots"
     LOGIN_REFUSED = "login_refused"

@@ -372,6 +372,17 @@ FAILOVER_SLOT_NOT_SYNCED: Final = Condition(
 SLOT_SYNC_OFF: Final = FAILOVER_SLOT_NOT_SYNCED.variant(
     remedy="set sync_replication_slots, hot_standby_feedback and primary_slot_name"
 )
+LOGICAL_DECODING_AHEAD: Final = Condition(
+    Pg.LOGICAL_DECODING_AHEAD,
+    Severity.WARNING,
+    Impact.NONE,
+    blocks_switchover=False,
+    meaning="The consumer of a failover slot can get ahead of the standbys. After a failover, it "
+    "can have rows that the new primary lacks, and skip others.",
+    confirm="Run `SHOW synchronized_standby_slots` on the primary.",
+    cause="logical decoding waits for no standby, so its consumers can diverge in a failover",
+    remedy="list the standbys' slots in synchronized_standby_slots on the primary",
+)
 LOGICAL_DECODING_WAITS: Final = Condition(
     Pg.LOGICAL_DECODING_WAITS,
     Severity.PROBLEM,

@@ -564,10 +564,9 @@ def _takeover_steps(context: _MoveContext) -> Iterator[tuple[int, str]]:
         why = f", because {promoted.text('why')}" if promoted.text("why") else ""
         yield at_ms, f"PostgreSQL on {move.winner} was promoted{why}"
         loss = f"{'at least ' if lost else ''}{lost} bytes were lost"
-        unknown = "the loss is unknown"
         if promoted.text("synchronous"):
-            unknown = "it has every commit that waited for the last known synchronous standbys"
-        yield at_ms, loss if promoted.text("lost") else unknown
+            loss += " of the commits that waited for the last known synchronous standbys"
+        yield at_ms, loss if promoted.text("lost") else "the loss is unknown"
 
 
 def _pending_fence(context: _MoveContext, since_ms: int) -> str:

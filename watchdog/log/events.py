@@ -487,7 +487,7 @@ _WorkloadInfo = Literal[
     "members_admitted",
     "synchronous_standbys_set",
     # an action on the server (`order`) succeeded. With `action=promote`, `lost` is the bytes of WAL
-    # known to be missing (`none`: unknown). With `synchronous`, the server has every commit that
+    # known to be missing (`none`: unknown). With `synchronous`, a 0 covers only the commits that
     # waited for the last known synchronous standbys
     "order_done",
     # a PostgreSQL job, and its exit `code`: `adopt` (take control of its start), `start` (as a

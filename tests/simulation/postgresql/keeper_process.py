@@ -179,10 +179,10 @@ class KeeperProcess(ManagerProcess):
             machine.context.log(machine.name, "keeper", f"{event} {fields}")
         if event == "takeover_ordered" and fields["is_done"]:
             self._observer.on_loss_accepted(machine.postgres)
-        if event == "order_done" and fields.get("lost") == 0:
-            self._observer.on_no_loss_reported(machine.postgres)
         if event == "order_done" and fields.get("synchronous"):
             self._observer.on_synchronous_commits_kept(machine.postgres)
+        elif event == "order_done" and fields.get("lost") == 0:
+            self._observer.on_no_loss_reported(machine.postgres)
 
 
 class ControlConnection:

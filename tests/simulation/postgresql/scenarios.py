@@ -1049,7 +1049,7 @@ def primary_without_its_standby_is_killed_if_its_list_was_cleared_unseen(world, 
 
 
 @scenario("fence", lag_max=1 << 20)
-def a_standby_that_was_cut_off_from_an_unseen_change_denies_no_loss(world, alpha, beta):
+def a_standby_that_was_cut_off_from_an_unseen_change_qualifies_its_report(world, alpha, beta):
     _clear_list_unseen(world, alpha, HOUR_NS)
     world.checker.has_unseen_change, world.checker.unnoticed_s = True, 8
     world.network.isolate(beta.machine.index)
@@ -1069,6 +1069,20 @@ def the_lag_limit_outlasts_an_outage_after_an_unseen_change(world, alpha, beta):
     for machine in world.machines[1:]:
         machine.power_on()
     _expect_no_promotion(world, beta, FAILOVER_NS)
+
+
+@scenario("2w", lag_max=1 << 20)
+def unacknowledged_wal_blocks_no_failover_after_an_outage(world, alpha, beta):
+    world.advance(3 * SECOND)
+    alpha.reload()
+    world.network.isolate(beta.machine.index)
+    world.advance(6 * SECOND)
+    for machine in world.machines:
+        machine.lose_power()
+    world.network.heal()
+    for machine in world.machines[1:]:
+        machine.power_on()
+    world.wait_until(EXPECTATION, lambda: beta.machine.is_serving, 2 * FAILOVER_NS)
 
 
 @scenario("2w")

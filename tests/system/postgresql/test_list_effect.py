@@ -82,6 +82,8 @@ def test_a_list_is_proven_only_once_commits_obey_it(make_servers):
         as_old = monitor.CHECKPOINTER.replace("current_setting('server_version_num')", "150012")
         started_us, has_run = json.loads(servers.ask("a", f"select {as_old}"))
         assert (started_us > poll.loaded_us, has_run) == (True, True)
+        has_safe_recovery = int(servers.ask("a", "show server_version_num")) >= 150000
+        assert (0 < poll.postmaster_us <= started_us) == has_safe_recovery
         assert not servers.ask("a", f"select {as_old.replace('150012', '150013')}")
 
     asyncio.run(play(story))

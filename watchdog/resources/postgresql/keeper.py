@@ -556,7 +556,7 @@ class Keeper:
         if isinstance(action, actions.Promote):
             more = {"why": action.why, "lost": action.lost, "action": "promote"}
             if action.lost == 0 and action.assumes_policy:
-                more |= {"lost": None, "synchronous": True}
+                more["synchronous"] = True
         self._log.info("order_done", order=order, **more)
 
     async def _list_test_loop(self, controller: Controller) -> None:

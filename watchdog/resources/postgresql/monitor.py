@@ -92,6 +92,8 @@ SELECT json_build_object(
   'saved_names', current_setting('{SAVED_STANDBY_NAMES}', true),
   'is_list_proven', {IS_LIST_PROVEN},
   'checkpointer', {CHECKPOINTER},
+  'postmaster_us', CASE WHEN current_setting('server_version_num')::int < 150000 THEN 0
+     ELSE (extract(epoch FROM pg_postmaster_start_time()) * 1e6)::bigint END,
   'loaded_us', (extract(epoch FROM pg_conf_load_time()) * 1e6)::bigint,
   'cluster_name', current_setting('cluster_name'),
   'waits', {COMMITS_WAIT},
@@ -439,6 +441,7 @@ def _decode(facts: dict[str, Any], data: Path) -> ServerState:
         lacks_list_proof=bool(facts["names"]) and not facts.get("is_list_proven"),
         loaded_us=facts.get("loaded_us", 0),
         checkpointer_us=checkpointer_us,
+        postmaster_us=facts.get("postmaster_us", 0),
         has_checkpointer_run=has_run,
     )
     if "flushed" in facts:

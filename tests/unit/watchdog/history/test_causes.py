@@ -52,8 +52,8 @@ def test_why_explains_a_service_that_was_killed_with_the_signal() -> None:
     [
         ({"lost": 0}, "0 bytes were lost"),
         (
-            {"lost": None, "synchronous": True},
-            "it has every commit that waited for the last known synchronous standbys",
+            {"lost": 0, "synchronous": True},
+            "0 bytes were lost of the commits that waited for the last known synchronous standbys",
         ),
     ],
 )

@@ -187,6 +187,8 @@ class ServerState(NamedTuple):
     """When the polled backend last read the configuration, by the server's clock."""
     checkpointer_us: int = 0
     """When the checkpointer started, or -1 if it has not; 0 unless `start_window` applies."""
+    postmaster_us: int = 0
+    """When the postmaster started; 0 in versions 13 and 14. See `start_window`."""
     has_checkpointer_run: bool = False
     """This poll shows that this checkpointer has read the standby list at least once."""
 
@@ -311,8 +313,6 @@ class KeeperRecord(NamedTuple):
     """When they last reported, the other servers' keepers would not promote an outdated standby."""
     declared_off: tuple[str, ...] = ()
     """`ClusterView.declared_off` when the local primary last served."""
-    far_ahead_at: int = 0
-    """The recorded primary's position, while more than `lag_max_mib` of its WAL is unconfirmed."""
     list_proven_us: int = 0
     """A `ServerState.loaded_us` with which the local standby's list was in effect; 0 if none."""
     checkpointer_us: int = 0

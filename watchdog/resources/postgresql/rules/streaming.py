@@ -186,6 +186,13 @@ def logical_slot_warnings(slots: Iterable[ReplicationSlot]) -> list[Report]:
     return [of_replication.LOGICAL_SLOTS.report(slots=shown)] if names else []
 
 
+def decoding_warnings(local: LocalState, slots: Iterable[ReplicationSlot]) -> list[Report]:
+    """Return the warning about a primary's failover slots that can get ahead of its standbys."""
+    is_configured = local.settings[AWAITED_SLOTS] or local.stored.awaited_slots
+    is_exposed = not is_configured and any(x.is_failover and not x.is_invalid for x in slots)
+    return [of_replication.LOGICAL_DECODING_AHEAD.report()] if is_exposed else []
+
+
 def default_slot_name(node: str) -> str:
     """Return the slot name for a node that has never been a standby."""
     plain = re.sub(r"[^a-z0-9_]", "_", node)[:44]

@@ -100,6 +100,7 @@ class SlotMaintainer:
             state.set_problems("slots", problems)
             at_risk = () if local.is_standby else found
             state.set_warnings("slots", local.node, streaming.logical_slot_warnings(at_risk))
+            state.set_warnings("decoding", local.node, streaming.decoding_warnings(wanted, at_risk))
 
     def note_stopped(self) -> None:
         """Warn that a replaced primary's failover slots are stale, before it is eligible again."""

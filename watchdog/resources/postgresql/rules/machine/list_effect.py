@@ -13,8 +13,9 @@ A change between two lists needs no proof. The flag stays set, and a WAL sender 
 before it sends more WAL.
 
 A proof is outdated if the list is cleared and restored between two polls. The published WAL
-position still limits the loss then. Where it cannot reach the standby of a pair, a commit tests the
-list again. Only one that does not wait revokes the proof, so an ordinary reload has no effect.
+position still limits the loss then. But it may not reach the standby of a pair, and an outage of
+all nodes erases it. So beyond `lag_max_mib`, a commit tests the list again. Only one that does not
+wait revokes the proof, so an ordinary reload or bulk load has no effect.
 """
 
 from typing import Final
@@ -35,6 +36,8 @@ from watchdog.resources.postgresql.rules.synchronous import ListEffect, ListPhas
 RELOAD_LAG_US: Final = 10_000_000
 """An open session reloads at its next poll, so a new one shows a slightly earlier time. A larger
 difference may mean that the clock was set back."""
+IN_TRANSIT: Final = 1 << 20
+"""This much unconfirmed WAL is normal, and causes no test even if `lag_max_mib` is 0."""
 
 
 def recovered(stored: KeeperRecord, node: str) -> ListEffect:
@@ -72,6 +75,16 @@ def after(event: Event, view: KeeperView, running: Action | None) -> ListEffect:
             if not view.poll.is_known:  # the action may have cleared the list
                 return effect._replace(phase=ListPhase.NONE)
     return effect
+
+
+def may_be_ignored(view: KeeperView) -> bool:
+    """Return True if the primary has left all standbys far behind, although no commit waits."""
+    server, lag_max = view.server, view.config.lag_max
+    is_relied_on = view.config.is_automatic and view.policy.is_synchronous
+    if lag_max is None or not is_relied_on or server.names_override is not None:
+        return False
+    confirmed = max([view.replicated, *(end for _, end in server.flushed_by)])
+    return server.lacks_list_proof and 0 < confirmed < server.position - max(lag_max, IN_TRANSIT)
 
 
 def begins_in_fallback(view: KeeperView) -> bool:

@@ -51,8 +51,7 @@ def updated(state: KeeperState) -> KeeperState:
         return state
     if record.node != view.node or view.poll.role is not ServerRole.PRIMARY:
         peers = [one for one in view.payloads.values() if is_same(one.record, record)]
-        peers = [one for one in peers if one.declared_in >= view.stored.declared_in]
-        confirmed = (one.replicated for one in peers)
+        confirmed = (x.replicated for x in peers if x.declared_in >= view.stored.declared_in)
         view = view._replace(replicated=max([view.replicated, *confirmed]))
         known = (one.reached for one in peers)
         reached = max([view.reached, _written(view, record, view.poll.written), *known])
@@ -73,18 +72,6 @@ def _replicated(view: KeeperView) -> int:
     names = {aliases.get(node, node).lower() for node in view.config.members}
     ends = (end for name, end in view.server.flushed_by if name.lower() in names and end % WAL_PAGE)
     return max([view.replicated, *ends])
-
-
-def to_store(view: KeeperView, record: PrimaryRecord | None, declared_in: int) -> int:
-    """Return the position that must outlast an outage of all nodes, because it may bar a failover.
-
-    Commits may have ignored a synchronous policy. An asynchronous primary is awaited anyway.
-    """
-    stored, lag_max = view.stored, view.config.lag_max
-    if record is None or not is_same(record, stored.record) or declared_in != stored.declared_in:
-        return 0
-    is_far_ahead = lag_max is not None and view.reached - view.replicated > lag_max
-    return view.reached if is_far_ahead and view.policy.is_synchronous else 0
 
 
 def measured_ms(state: KeeperState) -> int:

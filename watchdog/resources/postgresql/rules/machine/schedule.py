@@ -5,7 +5,13 @@ from typing import Final
 
 from watchdog.resources.postgresql.rules import actions
 from watchdog.resources.postgresql.rules.actions import Action
-from watchdog.resources.postgresql.rules.machine import handover, phases, replay, selection
+from watchdog.resources.postgresql.rules.machine import (
+    handover,
+    list_effect,
+    phases,
+    replay,
+    selection,
+)
 from watchdog.resources.postgresql.rules.machine.state import KeeperState
 from watchdog.resources.postgresql.rules.server import ReplayState, ServerRole, SetupState
 from watchdog.resources.postgresql.rules.synchronous import ListPhase
@@ -39,7 +45,7 @@ def due_list_test(state: KeeperState) -> actions.ListTest | None:
     if state.is_operator_in_control:
         return None
     has_old_proof = effect.is_effective and view.is_primary and not view.server.names_override
-    if has_old_proof and pair.needs_hold(view):
+    if has_old_proof and (pair.needs_hold(view) or list_effect.may_be_ignored(view)):
         return actions.ListTest(effect.change_no, by_commit=True)
     if effect.phase is not ListPhase.PENDING:
         return None

@@ -15,7 +15,10 @@ from watchdog.resources.postgresql.rules.synchronous import FIRST_COMMITS, ident
 
 def lists(view: KeeperView, server: ServerState) -> frozenset[str]:
     """Return the additional standby lists that the policy of `server` must allow for."""
-    is_new = server.checkpointer_us not in (0, view.stored.checkpointer_us)
+    known_us = view.stored.checkpointer_us
+    # From version 15 on, a primary's crash recovery ends by waiting for the new checkpointer.
+    has_recovered = 0 < server.postmaster_us <= known_us < server.checkpointer_us
+    is_new = server.checkpointer_us not in (0, known_us) and not has_recovered
     is_exposed = is_new and server.role is ServerRole.PRIMARY and server.policy.is_synchronous
     return frozenset([identifier(FIRST_COMMITS)] if is_exposed and view.config.is_automatic else [])
 

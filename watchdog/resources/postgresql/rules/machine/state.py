@@ -148,8 +148,7 @@ class KeeperState(NamedTuple):
 
 def initial_state(config: KeeperConfig, stored: KeeperRecord) -> KeeperState:
     """Return the state of a new keeper process, which knows only its state file."""
-    effect = list_effect.recovered(stored, config.node)
-    view = KeeperView(config, stored=stored, reached=stored.far_ahead_at, list_effect=effect)
+    view = KeeperView(config, stored=stored, list_effect=list_effect.recovered(stored, config.node))
     notice = ASSUMED if stored.is_stopped else None
     if not config.is_automatic:
         return KeeperState(view, hold=RestoreHold(Provenance()), unlock_notice=notice)

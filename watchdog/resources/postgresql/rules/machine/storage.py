@@ -9,7 +9,6 @@ from watchdog.resources.postgresql.rules.machine import (
     flush_mark,
     list_effect,
     phases,
-    primary_position,
     replay,
     start_window,
 )
@@ -61,7 +60,6 @@ def wanted_record(state: KeeperState) -> KeeperRecord:
         fallback_no=fallback.number_to_store(view, record, is_alone=is_alone) if record else None,
         is_fallback_obeyed=view.config.is_automatic and fallback.is_obeyed(view),
         declared_off=_declared_off(state, record),
-        far_ahead_at=primary_position.to_store(view, record, declared_in),
         list_proven_us=list_effect.to_store(view),
         checkpointer_us=start_window.to_store(view),
     )
@@ -71,7 +69,6 @@ def is_routine(stored: KeeperRecord, wanted: KeeperRecord) -> bool:
     """Return True if only measurements have changed, which are not logged."""
     return wanted == stored._replace(
         flushed=wanted.flushed,
-        far_ahead_at=wanted.far_ahead_at,
         list_proven_us=wanted.list_proven_us,
         checkpointer_us=wanted.checkpointer_us,
     )

@@ -26,7 +26,6 @@ from watchdog.resources.postgresql.rules.machine import (
     list_effect,
     phases,
     schedule,
-    storage,
 )
 from watchdog.resources.postgresql.rules.machine.state import RunningAction
 from watchdog.resources.postgresql.rules.machine.step import step
@@ -199,6 +198,10 @@ STARTED = OBEYED._replace(checkpointer_us=7)
 WORKING = STARTED._replace(has_checkpointer_run=True)
 
 
+def started(postmaster, checkpointer):
+    return STARTED._replace(postmaster_us=postmaster, checkpointer_us=checkpointer)
+
+
 @cases(
     ("polls", "is_awaited"),
     fixed_release=([OBEYED], False),
@@ -207,19 +210,29 @@ WORKING = STARTED._replace(has_checkpointer_run=True)
     standby_is_behind=([WORKING, WORKING._replace(position=POSITION + 1)], True),
     standby_has_caught_up=([WORKING, STARTED], False),
     crash_recovery=([WORKING, WORKING, WORKING._replace(checkpointer_us=8)], True),
+    crash_recovery_of_15=([WORKING, WORKING, started(postmaster=6, checkpointer=9)], False),
+    restart_of_15=([WORKING, WORKING, started(postmaster=8, checkpointer=9)], True),
+    clock_was_set_back=([WORKING, WORKING, started(postmaster=2, checkpointer=3)], True),
 )
 def test_an_old_minor_release_is_awaited_until_its_first_commits_are_replicated(polls, is_awaited):
     assert bool(stored_after(leader(policy=SYNCHRONOUS), polls).earlier) == is_awaited
 
 
+FAR = POSITION + 2 * list_effect.IN_TRANSIT
+
+
 @cases(
-    ("changes", "is_stored"),
-    beyond_the_limit=({}, True),
-    at_the_limit=({"lag_max": 10}, False),
-    no_limit=({"lag_max": None}, False),
-    asynchronous=({"policy": CommitPolicy()}, False),
-    declared=({"a": {"declared_in": RECORD.epoch}}, False),
+    ("server", "changes", "is_due"),
+    beyond_the_limit=({}, {}, True),
+    at_the_limit=({}, {"lag_max": FAR - POSITION}, False),
+    no_limit=({}, {"lag_max": None}, False),
+    in_transit=({"flushed_by": (("b", FAR - 1),)}, {}, False),
+    just_promoted=({}, {"replicated": 0}, False),
+    a_commit_waits=({"lacks_list_proof": False}, {}, False),
+    fallback=({"names_override": ""}, {}, False),
 )
-def test_only_a_position_that_may_bar_a_failover_is_stored(changes, is_stored):
-    state = standby(policy=SYNCHRONOUS, lag_max=9, reached=POSITION, replicated=POSITION - 10)
-    assert storage.wanted_record(vary(state, **changes)).far_ahead_at == POSITION * is_stored
+def test_a_primary_far_ahead_of_its_standbys_tests_its_list(server, changes, is_due):
+    state = leader(policy=SYNCHRONOUS, lag_max=0, replicated=POSITION, list_effect=EFFECTIVE)
+    poll = SHOWN._replace(position=FAR, flushed_by=())._replace(**server)
+    test = schedule.due_list_test(vary(state, server=poll, **changes))
+    assert test == (ListTest(0, by_commit=True) if is_due else None)
