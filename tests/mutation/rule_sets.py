@@ -34,7 +34,7 @@ RULE_SETS = {
     ),
     "services": RuleSet(
         "watchdog.resources.services.rules",
-        "choice contact drbd evidence promotion rank record recorder released survey",
+        "choice contact drbd evidence exclusion promotion rank record recorder released survey",
         (f"{UNIT}/resources/services/rules",),
     ),
     "election": RuleSet("watchdog.core", "election/*", (f"{UNIT}/core", *_scenarios("*"))),
