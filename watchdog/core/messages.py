@@ -164,7 +164,7 @@ class Hello:
     Add new display data here, because released versions limit the number of fields in a message.
     """
     startup: str = ""
-    """The sender's `StartPhase`; "" once its cluster has started, and up to version 0.5.0."""
+    """The sender's `StartPhase`; "" up to version 0.5.0."""
 
     @property
     def unfit_reason(self) -> Reason:

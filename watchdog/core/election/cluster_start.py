@@ -16,7 +16,7 @@ from watchdog.core.components import NodeComponents
 from watchdog.core.health.verdicts import NOT_SEEN
 from watchdog.core.maintenance import DRAIN
 from watchdog.core.members.roster import LostReason, Order, is_checked
-from watchdog.status.reasons import ReasonCode
+from watchdog.status.reasons import ReasonCode, is_unrated
 from watchdog.timing.instant import MS, Instant
 
 _TRANSIENT: Final = (
@@ -35,7 +35,10 @@ class StartPhase(StrEnum):
     """The node is eligible, or only has to finish its start."""
     VOTER = "voter"
     """The node cannot lead, so it is not worth waiting for."""
-    OVER = ""
+    OVER = "over"
+
+
+_STARTING: Final = (StartPhase.CANDIDATE, StartPhase.VOTER)
 
 
 class ClusterStart:
@@ -71,7 +74,7 @@ class ClusterStart:
         if self._is_over(now):
             return StartPhase.OVER
         why = self._parts.eligibility.ineligibility_reason(now)
-        is_candidate = why is None or why is NOT_SEEN or why.code in _TRANSIENT
+        is_candidate = why is None or why is NOT_SEEN or why.code in _TRANSIENT or is_unrated(why)
         return StartPhase.CANDIDATE if is_candidate else StartPhase.VOTER
 
     def _is_over(self, now: Instant) -> bool:
@@ -83,7 +86,7 @@ class ClusterStart:
         if self.deadline_ns is not None and now.boot_ns >= self.deadline_ns:
             return True
         hellos = (peer.hello for peer in parts.roster.peers.values())
-        return any(x and not x.startup and (x.leader or not x.witness) for x in hellos)
+        return any(x and x.startup not in _STARTING and (x.leader or not x.witness) for x in hellos)
 
     def _may_outrank(self, name: str, own: Order, now: Instant) -> bool:
         """Return True if a peer ranks above `own`, or may once it has started.
@@ -112,5 +115,5 @@ class ClusterStart:
         return (
             roster.lost_reason(name, now) in _MAY_ARRIVE
             and self._parts.maintenance.find(DRAIN, name) is None
-            and all(peer.hello.startup for peer in roster.peers.values() if peer.hello)
+            and all(x.hello.startup in _STARTING for x in roster.peers.values() if x.hello)
         )

@@ -41,6 +41,7 @@ from watchdog.core.messages import Ready, Release, ResignReply, Tenure, Transfer
 from watchdog.core.settings import promise_covers
 from watchdog.status import external, phrasing
 from watchdog.status.reasons import NO_REASON, Reason, ReasonCode
+from watchdog.status.role import has_pending_check
 from watchdog.timing.instant import MS, SECOND, Instant, elapsed_hi
 
 EPOCH_NOT_STORED: Final = "it could not write the epoch to its disk"
@@ -566,7 +567,7 @@ class Handover:
         refusing = [name for name, why in leadership.lease.refusals.items() if why == "promise"]
         hellos = [roster.peers[name].hello for name in refusing]
         promised_ms = [hello.promise_ms for hello in hellos if hello is not None]
-        for name in roster.preferred_to_leader((False, -1, -1, -(2**31)), now):
+        for name in roster.preferred_to_leader((False, 0, -1, -(2**31)), now):
             hello = roster.peers[name].hello
             if hello is None or hello.hard_ms >= hard_ms:
                 continue
@@ -694,6 +695,7 @@ class Handover:
         if self._eligibility.is_called_dead:
             better = []  # that handover has its own rules, and its own back-off
         fit = [name for name in better if not self.objection_to(name, leadership, now)]
+        fit = [name for name in fit if not has_pending_check(self._ctx.roster.facts_of(name))]
         fit = self._without_risky_targets(fit, unfit)
         self._eligible_since_ns = {n: self._eligible_since_ns.get(n, now.boot_ns) for n in fit}
         for name in fit:

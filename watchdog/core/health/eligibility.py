@@ -24,7 +24,7 @@ from watchdog.core.context import NodeContext
 from watchdog.core.events import VipLinksChanged
 from watchdog.core.maintenance import Maintenance, attribution
 from watchdog.core.members.membership import MemberRole
-from watchdog.core.members.roster import Order, health_rank, readiness_rank
+from watchdog.core.members.roster import Order, health_rank
 from watchdog.core.messages import Hello
 from watchdog.status import legacy
 from watchdog.status.reasons import Reason, ReasonCode
@@ -336,7 +336,7 @@ class Eligibility:
         """Return this node's rank as a candidate; greater is better."""
         me = self._ctx.roster.me
         is_behind = self.is_standing_down(now) or self.is_vetoed
-        readiness = readiness_rank(me.name, self._ctx.roster.own_facts)
+        readiness = self._ctx.roster.readiness_rank(me.name, self._ctx.roster.own_facts)
         health = health_rank(
             self.vip_links.down, is_called_dead=self.is_called_dead, is_behind=is_behind
         )

@@ -104,12 +104,6 @@ def health_rank(vips_down: int, *, is_called_dead: bool, is_behind: bool) -> int
     return not is_behind
 
 
-def readiness_rank(name: str, facts: Facts) -> int:
-    """Rank a node by whether its checks have passed, then by the external addresses it can get."""
-    addresses = external.count_obtainable(name, facts)
-    return addresses + (UNCHECKED_RANK if has_pending_check(facts) else 0)
-
-
 def is_checked(order: Order) -> bool:
     """Return True unless a check of the node with this rank has yet to pass."""
     return order[1] >= 0
@@ -390,6 +384,16 @@ class Roster:
         hello = self.peers[name].hello
         return dict(hello.facts) if hello else {}
 
+    def readiness_rank(self, name: str, facts: Facts) -> int:
+        """Rank a node by whether its checks have passed, then by its obtainable addresses.
+
+        Checks do not count beside a version up to 0.5.0, which ignores them: nodes that disagree
+        about the order refuse each other's pre-votes.
+        """
+        hellos = (peer.hello for peer in self.peers.values() if peer.hello)
+        is_behind = has_pending_check(facts) and all(hello.startup for hello in hellos)
+        return external.count_obtainable(name, facts) + (UNCHECKED_RANK if is_behind else 0)
+
     def order_of(self, name: str) -> Order:
         """Return a peer's rank as a candidate, from its latest status; greater is better."""
         peer = self.peers[name]
@@ -398,7 +402,7 @@ class Roster:
             return (False, 0, peer.member.priority, -peer.member.order)
         is_dead, is_behind = name in self.called_dead, hello.standing_down or hello.vetoed
         health = health_rank(hello.vips_down, is_called_dead=is_dead, is_behind=is_behind)
-        readiness = readiness_rank(name, self.facts_of(name))
+        readiness = self.readiness_rank(name, self.facts_of(name))
         return (health, readiness, hello.priority, -peer.member.order)
 
     def better_than(self, order: Order, now: Instant) -> list[str]:
@@ -410,11 +414,10 @@ class Roster:
         """Return the peers to which a leader of rank `order` may yield, the best first.
 
         External addresses only sort the result, because a failed query must not cause a move.
-        Likewise, a pending check can prevent a move, but not cause one.
+        The same goes for pending checks.
         """
         ranks = {name: self.order_of(name) for name in self.peers if self.is_candidate(name, now)}
-        own = order[0], is_checked(order), order[2:]
-        names = [n for n, x in ranks.items() if (x[0], is_checked(x) and own[1], x[2:]) > own]
+        names = [n for n, rank in ranks.items() if (rank[0], rank[2:]) > (order[0], order[2:])]
         return sorted(names, key=self.order_of, reverse=True)
 
     def stopping_peers(self) -> dict[str, Hello]:
