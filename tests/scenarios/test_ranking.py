@@ -5,7 +5,6 @@ import pytest
 from tests.scenarios.story import Story
 from watchdog.child.resource_api import KEEPER
 from watchdog.core.events import LIFECHECK, StandingReported
-from watchdog.resources.services.rules.blockers import Blocker, Cause
 from watchdog.status.reasons import ReasonCode
 
 THREE = "nodes 3; priority c 3; priority b 2; start"
@@ -35,20 +34,17 @@ def test_the_node_of_a_pair_that_stopped_last_waits_for_its_preferred_peer() -> 
     tell(story, "start a; tick 900ms; start b; settle; expect-one-coordinator b")
 
 
-@pytest.mark.parametrize(
-    ("cause", "winner"),
-    [
-        (Cause.NO_SCORE, "c"),
-        (Cause.ROWS_NOT_COMPARED, "c"),
-        (Cause.OLDER_DATA, "b"),
-        (Cause.EXISTING_DATA, "b"),
-    ],
-)
-def test_a_start_waits_for_unrated_data_but_not_for_older_data(cause: Cause, winner: str) -> None:
+@pytest.mark.parametrize(("then", "winner"), [("stays c; tick 1500ms", "c"), ("tick 7s", "b")])
+def test_a_start_waits_a_bounded_time_for_the_data_of_the_preferred_node(then, winner) -> None:
     story = tell(Story(), f"{THREE}; tick 500ms")
-    why = f"service {Blocker(cause, 'db', 'c', 'b').text}"
-    story.machine("c").post(StandingReported(KEEPER, 0, "", why, ReasonCode.SERVICE_DATA))
-    tell(story, f"tick 1500ms; stays c; tick 1500ms; expect-one-coordinator {winner}")
+    story.machine("c").post(StandingReported(KEEPER, 0, "", "no score", ReasonCode.SERVICE_DATA))
+    tell(story, f"tick 1500ms; {then}; expect-one-coordinator {winner}")
+
+
+@pytest.mark.parametrize("fault", ["uplink c down", "vip-link c missing", "vip-link c down"])
+def test_a_start_waits_for_a_late_link_of_the_preferred_node(fault: str) -> None:
+    story = tell(Story(), f"{THREE}; tick 500ms; {fault}; tick 2s")
+    tell(story, f"{fault.split(maxsplit=1)[0]} c up; tick 4s; expect-one-coordinator c")
 
 
 def test_a_pending_check_on_version_0_5_delays_no_failover() -> None:

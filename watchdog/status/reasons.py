@@ -110,11 +110,3 @@ class Reason(NamedTuple):
 NO_REASON: Final = Reason(ReasonCode.NONE, "")
 DRILL_REASON: Final = "quorumdog drill"
 """The reason text of the switchovers that a drill requests."""
-NO_SCORE_TEXT: Final = "has set no promotion score"
-NOT_COMPARED_TEXT: Final = "the rows are not compared yet"
-
-
-def is_unrated(why: Reason) -> bool:
-    """Return True if a replica is not known to be worse, but lacks a score or a comparison."""
-    is_pending = NO_SCORE_TEXT in why.text or NOT_COMPARED_TEXT in why.text
-    return why.code is ReasonCode.SERVICE_DATA and is_pending

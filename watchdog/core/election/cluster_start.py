@@ -16,7 +16,7 @@ from watchdog.core.components import NodeComponents
 from watchdog.core.health.verdicts import NOT_SEEN
 from watchdog.core.maintenance import DRAIN
 from watchdog.core.members.roster import LostReason, Order, is_checked
-from watchdog.status.reasons import ReasonCode, is_unrated
+from watchdog.status.reasons import ReasonCode
 from watchdog.timing.instant import MS, Instant
 
 _TRANSIENT: Final = (
@@ -24,6 +24,9 @@ _TRANSIENT: Final = (
     ReasonCode.SITTING_OUT,
     ReasonCode.RECOVERING,
     ReasonCode.NO_QUORUM,
+    ReasonCode.NETWORK_LOST,  # after a power cut, a switch port may come up later than the daemon
+    ReasonCode.VIP_LINK_DOWN,
+    ReasonCode.SERVICE_DATA,  # a replica looks older until its agent has set a score
 )
 _MAY_ARRIVE: Final = (LostReason.NEVER_SEEN, LostReason.SILENT, LostReason.CLOSED)
 
@@ -73,9 +76,12 @@ class ClusterStart:
     def _next_phase(self, now: Instant) -> StartPhase:
         if self._is_over(now):
             return StartPhase.OVER
-        why = self._parts.eligibility.ineligibility_reason(now)
-        is_candidate = why is None or why is NOT_SEEN or why.code in _TRANSIENT or is_unrated(why)
-        return StartPhase.CANDIDATE if is_candidate else StartPhase.VOTER
+        eligibility = self._parts.eligibility
+        why = eligibility.ineligibility_reason(now)
+        if why is None or why is NOT_SEEN or why.code in _TRANSIENT:
+            return StartPhase.CANDIDATE
+        lacks_carrier = why.code is ReasonCode.VETOED and eligibility.vip_links.down
+        return StartPhase.CANDIDATE if lacks_carrier else StartPhase.VOTER
 
     def _is_over(self, now: Instant) -> bool:
         parts = self._parts
@@ -102,7 +108,8 @@ class ClusterStart:
         if not roster.is_reachable(name, now) and not self._is_expected(name, now):
             return False
         rank = roster.order_of(name)
-        if roster.is_candidate(name, now) and is_checked(rank):
+        has_links = hello is not None and hello.vips_down <= self._parts.eligibility.vip_links.down
+        if roster.is_candidate(name, now) and is_checked(rank) and has_links:
             return rank[:3] > own[:3]
         return (True, True, rank[2]) > (own[0], is_checked(own), own[2])
 

@@ -252,7 +252,7 @@ class VipProbe:
             )
         elif not is_follow_up and not self._ctx.settings.takeover:
             macs = self._vip_conflicts.suspects(claims, self._began_ns)
-            text += f"; remove the VIP from {', '.join(macs)}" if macs else ""
+            text += f"; remove the VIP from {', '.join(dict.fromkeys(macs))}" if macs else ""
         self._ctx.out.alarm(AlarmName.VIP_CONFLICT, text)
 
     def another_node_leads(self) -> None:

@@ -6,8 +6,6 @@ A rule returns None to permit, so no text can pass for a permission.
 from enum import Enum, unique
 from typing import NamedTuple
 
-from watchdog.status.reasons import NO_SCORE_TEXT, NOT_COMPARED_TEXT
-
 
 @unique
 class Cause(Enum):
@@ -16,7 +14,7 @@ class Cause(Enum):
     POSSIBLY_OLDER_DATA = "{service} may have more recent data on {other} than on {node}"
     NO_DATA = "the data of {service} on {node} is incomplete, or was lost or replaced"
     EXISTING_DATA = "{service} has existing data on {other} that {node} may lack"
-    ROWS_NOT_COMPARED = f"{EXISTING_DATA} ({NOT_COMPARED_TEXT})"
+    ROWS_NOT_COMPARED = f"{EXISTING_DATA} (the rows are not compared yet)"
     HOLDER_ABSENT = "waiting for {node}, which has newer data of {service}"
     NODES_ABSENT = "waiting for {node}, which may have newer data of {service}"
     NODES_EXPECTED = "waiting up to {detail} s for {node}, which may have newer data of {service}"
@@ -38,7 +36,7 @@ class Cause(Enum):
     NOT_RUNNING = "{service} is not running on {node}"
     SYNCING = "{service} is still syncing on {node}"
     NEGATIVE_SCORE = "the agent of {service} forbids a promotion on {node} (score {detail})"
-    NO_SCORE = f"the agent of {{service}} {NO_SCORE_TEXT} on {{node}}"
+    NO_SCORE = "the agent of {service} has set no promotion score on {node}"
     NO_ANSWER = "waiting until {service} answers on {node}, where it may have existing data"
     PRIMARY_STARTING = "waiting for {node}, where {service} was last promoted"
     SCORE_PENDING = "waiting for the promotion score of {service} on {node}"
