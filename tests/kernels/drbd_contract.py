@@ -10,7 +10,6 @@ from pathlib import Path
 
 from tests.unit.watchdog.resources.services.rules.cluster import Cluster, service
 from watchdog.resources.services.drbd_watch import HANDLER_EXIT_MS, DrbdWatch
-from watchdog.resources.services.rules.exclusion import ABANDON_MS
 
 RESOURCE = "a"
 POLLS_MAX = 600
@@ -31,7 +30,7 @@ class Rig:
 
     def restart(self) -> None:
         self.cluster.restart("a")
-        self.watch = DrbdWatch(self._plan, self.cluster.nodes["a"], self, list, self._handler)
+        self.watch = DrbdWatch(self._plan, self.cluster.nodes["a"], self, self._handler)
 
     def warning(self, event, **_) -> None:
         self.logged.append(event)
@@ -108,16 +107,15 @@ def writes_resume_although_drbdadm_has_given_up(rig: Rig) -> None:
     rig.release(write)
 
 
-def a_suspended_primary_can_stop_after_its_lease(rig: Rig) -> None:
+def without_the_lease_a_write_ends_only_when_the_peer_has_it(rig: Rig) -> None:
     write = rig.blocked("write")
-    rig.cluster.hanging.add("a stop db")
+    rig.cluster.hanging = {"a stop db"}
     rig.cluster.election = rig.cluster.election._replace(coordinator=None)
-    rig.step()
-    assert write.poll() is None
-    rig.step(ABANDON_MS)
-    write.wait(60)
-    assert rig.begin("write").wait(60) != 0
-    assert rig.logged == ["drbd_disk_abandoned"]
+    for _ in range(4):
+        rig.step(600_000)
+    assert (write.poll(), rig.logged) == (None, [])
+    rig.do("heal")
+    assert write.wait(60) == 0
     rig.do("demote")
 
 
@@ -125,5 +123,5 @@ CASES = (
     writes_wait_for_a_quorum_at_each_loss_of_the_link,
     a_promotion_without_the_peer_waits_for_a_quorum,
     writes_resume_although_drbdadm_has_given_up,
-    a_suspended_primary_can_stop_after_its_lease,
+    without_the_lease_a_write_ends_only_when_the_peer_has_it,
 )

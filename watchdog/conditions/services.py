@@ -172,8 +172,8 @@ SERVICE_SETTINGS: Final = Condition(
     Severity.WARNING,
     Impact.NONE,
     blocks_switchover=False,
-    meaning="Redis, MariaDB or DRBD runs with a setting that can lose writes "
-    "(docs/ocf-agents.md#settings-that-lose-writes, docs/replication.md#drbd).",
+    meaning="A setting can lose writes in Redis or MariaDB "
+    "(docs/ocf-agents.md#settings-that-lose-writes), or in DRBD (docs/replication.md#drbd).",
     confirm="Query the setting with `CONFIG GET` in Redis, `SHOW VARIABLES` in MariaDB, "
     "or `drbdadm dump` and `drbdsetup show`.",
     cause=OWN_MESSAGE,

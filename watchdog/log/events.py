@@ -280,8 +280,6 @@ _WorkloadWarning = Literal[
     "service_not_caught_up",
     # a [DRBD](../replication.md#drbd) primary goes on without its secondary, which cannot take over
     "drbd_peer_outdated",
-    # the disk of a suspended DRBD primary was detached, because its node has lost the lease
-    "drbd_disk_abandoned",
     # `drbdsetup` has failed, or the fence-peer handler could not be installed
     "drbd_command_failed",
     # an OCF attribute was refused, or could not be sent or stored

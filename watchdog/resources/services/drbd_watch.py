@@ -7,14 +7,13 @@ The kernel starts the handler, which therefore knows only the name of the resour
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Collection
 from pathlib import Path
 from typing import Final
 
 from watchdog.log.writer import LogWriter
 from watchdog.plan.services import ServicePlan
 from watchdog.resources.agents import agent_files, running
-from watchdog.resources.services.rules import drbd, events, exclusion
+from watchdog.resources.services.rules import drbd, events
 from watchdog.resources.services.rules.planner import ServicePlanner
 from watchdog.resources.services.rules.state import PeerDisks
 
@@ -28,23 +27,16 @@ stops waiting for a handler after ten minutes."""
 
 class DrbdWatch:
     def __init__(
-        self,
-        plan: ServicePlan,
-        planner: ServicePlanner,
-        log: LogWriter,
-        uncontained: Callable[[], Collection[str]],
-        handler: Path,
+        self, plan: ServicePlan, planner: ServicePlanner, log: LogWriter, handler: Path
     ) -> None:
         self._name, self._resource = plan.name, drbd.resource_of(plan)
-        self._planner, self._log, self._uncontained = planner, log, uncontained
+        self._planner, self._log = planner, log
         self._handler = handler
         self._directory = handler.parent / self._resource
         self._requests: list[Path] = []
         self._was_called = False
         """A request has been seen since the last query began."""
         self._granted_ms = 0
-        self._needed_ms = planner.now
-        """When the disk last could not be abandoned."""
         self._settings_due_ms = 0
         self._problem = ""
 
@@ -57,9 +49,7 @@ class DrbdWatch:
 
     def answer(self) -> None:
         """Call this after the planner has decided."""
-        planner, services = self._planner, self._planner.services
-        if not exclusion.may_abandon(services[self._name], services.values(), self._uncontained()):
-            self._needed_ms = planner.now
+        planner = self._planner
         if self._requests and planner.may_write_alone(self._name):
             self._granted_ms = planner.now
             for request in self._requests:
@@ -113,19 +103,11 @@ class DrbdWatch:
                 planner.apply(name, PeerDisks.CURRENT)
         elif service.peer_disks is PeerDisks.CURRENT:
             planner.apply(name, PeerDisks.UNKNOWN)
-        elif state.is_suspended and service.peer_disks is PeerDisks.OUTDATED:
-            await self._end_suspension(state.minors)
-
-    async def _end_suspension(self, minors: Collection[str]) -> None:
-        """This runs between two queries, so the peers stay outdated meanwhile."""
-        planner = self._planner
-        if planner.now - self._needed_ms >= exclusion.ABANDON_MS:
-            self._log.warning("drbd_disk_abandoned", service=self._name)
-            for minor in minors:
-                await running.output_of("drbdsetup", "detach", minor, "--force")
-        elif planner.now - self._granted_ms < HANDLER_EXIT_MS or not planner.may_write_alone(
-            self._name
+        elif (
+            state.is_suspended
+            and planner.now - self._granted_ms >= HANDLER_EXIT_MS
+            and service.peer_disks is PeerDisks.OUTDATED
+            and planner.may_write_alone(name)
         ):
-            return
-        for minor in minors:
-            await running.output_of("drbdsetup", "resume-io", minor)
+            for minor in state.minors:  # the peers stay outdated until the next query
+                await running.output_of("drbdsetup", "resume-io", minor)

@@ -123,10 +123,7 @@ class OcfEnvironment:
             if name in self._drbd:
                 self._drbd[name][0].answer()
             elif service.plan.is_drbd and service.plan.where == "promoted":
-                handler = Path(drbd.HANDLER)
-                device = DrbdWatch(
-                    service.plan, self._planner, self._log, self._uncontained, handler
-                )
+                device = DrbdWatch(service.plan, self._planner, self._log, Path(drbd.HANDLER))
                 self._drbd[name] = device, self._tasks.create_task(device.run())
             if name in self._watches or name in self._stamps:
                 continue
@@ -141,9 +138,6 @@ class OcfEnvironment:
         while self._planner.catch_up.warnings:
             name, why = self._planner.catch_up.warnings.pop(0)
             self._log.warning("service_not_caught_up", service=name, why=why)
-
-    def _uncontained(self) -> list[str]:
-        return [name for name, worker in self._workers.items() if worker.tracker.uncontained]
 
     def forget(self, name: str) -> None:
         """Drop the notifications and attributes of a service that a reload removed or replaced."""

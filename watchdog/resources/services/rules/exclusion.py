@@ -11,20 +11,16 @@ the peers `PeerDisks.OUTDATED`, with these effects:
 The peers lag until the primary's own kernel shows them UpToDate, in a query that began after the
 last call. DRBD has then reconnected, so it ignores the result of that call, and calls again at the
 next loss. A new runner and a new promotion also begin with lagging peers, so nothing is stored.
-"""
 
-from collections.abc import Collection
-from typing import Final
+Without the lease, the writes stay suspended even though the services then cannot stop. They cannot
+be made to fail: after a forced detach, DRBD reports those that were under way as done.
+"""
 
 from watchdog.resources.services.rules import contact
 from watchdog.resources.services.rules.choice import PromotionChoice
 from watchdog.resources.services.rules.payload import ElectionState
 from watchdog.resources.services.rules.record import copies_of
 from watchdog.resources.services.rules.recorder import COVER_MS, Recorder
-from watchdog.resources.services.rules.state import ServiceState
-
-ABANDON_MS: Final = 10_000
-"""How long `may_abandon` must hold. The guardian kills the writers as soon as the lease ends."""
 
 
 def is_binding(choice: PromotionChoice, kept: Recorder, election: ElectionState) -> bool:
@@ -66,19 +62,3 @@ def unheard_witness(choice: PromotionChoice, election: ElectionState) -> str:
     }
     others = {x.name for x in election.peers if x.payload} - late
     return "" if election.is_quorum(others) else min(late, default="")
-
-
-def may_abandon(
-    service: ServiceState, services: Collection[ServiceState], uncontained: Collection[str]
-) -> bool:
-    """Return True if the suspended disk of `service` may be detached, as in a power failure.
-
-    Without the lease no exclusion can follow, and nothing on the disk can stop. DRBD reports the
-    writes that were under way as done, so no service may be left that could acknowledge them.
-    """
-    has_writer = any(
-        x.epoch or x.plan.beyond_kill or x.plan.name in uncontained
-        for x in services
-        if x.is_active and not x.plan.is_drbd
-    )
-    return service.state in ("failed", "stop_failed") and not (service.epoch or has_writer)

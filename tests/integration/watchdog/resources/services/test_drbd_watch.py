@@ -35,11 +35,10 @@ events2)
     echo "exists device name:a volume:0 minor:0"
     echo "exists peer-device name:a volume:0 peer-disk:$(cat peer) resync-suspended:no" ;;
 show) echo "fencing resource-and-stonith;" ;;
-detach) touch detached ;;
 resume-io) rm suspended ;;
 cut) echo DUnknown > peer; [ -e secondary ] || { touch suspended; fence & } ;;
-heal) echo UpToDate > peer ;;
-write) [ ! -e detached ] && while [ -e suspended ]; do sleep 0.05; done ;;
+heal) echo UpToDate > peer; rm -f suspended ;;
+write) while [ -e suspended ]; do sleep 0.05; done ;;
 promote) while [ -e secondary ]; do fence && rm secondary; done ;;
 demote) touch secondary ;;
 time_out) touch timed_out ;;

@@ -2,13 +2,11 @@
 
 import pytest
 
-from tests.unit.watchdog.resources.services.rules.cluster import service
 from tests.unit.watchdog.resources.services.rules.test_drbd import connected, plan
 from tests.unit.watchdog.resources.services.rules.test_evidence import StampedCluster
 from tests.unit.watchdog.resources.services.rules.test_record import WitnessedCluster
 from tests.unit.watchdog.resources.services.rules.test_two_nodes import lose_a, pair, take_over
-from watchdog.resources.services.rules import exclusion, phases
-from watchdog.resources.services.rules.state import PeerDisks, ServiceState
+from watchdog.resources.services.rules.state import PeerDisks
 
 
 @pytest.fixture
@@ -123,18 +121,3 @@ def test_the_primary_of_a_pair_waits_while_its_silent_peer_could_fence_it(known)
     cluster.away.add("b")
     assert ask(cluster) == ask(cluster, after_ms=65_000) == bool(known)
     assert ask(cluster, after_ms=10_000)
-
-
-@pytest.mark.parametrize(
-    ("epoch", "agent", "uncontained", "expected"),
-    [
-        (0, "/Filesystem", [], True),
-        (1, "/Filesystem", [], False),
-        (0, "/VirtualDomain", [], False),
-        (0, "/anything", ["app"], False),
-    ],
-)
-def test_a_disk_is_abandoned_only_if_its_writers_are_dead(epoch, agent, uncontained, expected):
-    disk = ServiceState(plan(), epoch, phases.Failed())
-    app = ServiceState(service("app", kind="ocf", target=agent), 0, phases.Stopping("failed"))
-    assert exclusion.may_abandon(disk, [disk, app], uncontained) == expected
