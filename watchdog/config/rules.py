@@ -381,7 +381,8 @@ def _watchdog(cluster: ClusterConfig) -> Iterator[OptionProblem]:
             ("cluster", "watchdog_device"),
             f"timing `{cluster.timing}` leaves no time for a hardware watchdog",
             "another node would take over before this machine had been reset",
-            'write timing = "watchdog", "relaxed" or "wan", or watchdog_device = ""',
+            'write timing = "watchdog", timing = "relaxed" or timing = "wan", '
+            'or watchdog_device = ""',
         )
     if cluster.self_fence == "watchdog" and not cluster.watchdog_device:
         yield OptionProblem(
