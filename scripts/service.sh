@@ -14,14 +14,19 @@ usage() {
     exit 2
 }
 
-started() { # started PID: print its start time; nothing if it is gone or a zombie
-    sed -n 's/.*) \([^Z]\) /\1 /p' "/proc/$1/stat" 2>/dev/null | cut -d' ' -f20
+# This starts no process, because a busy machine would spend the hook's time on that.
+read_start() { # read_start PID: sets started to its start time; empty if it is gone or a zombie
+    started=''
+    read -r stat 2> /dev/null < "/proc/$1/stat" || return 0
+    # shellcheck disable=SC2086  # the fields after the name must be split
+    set -- ${stat##*) }
+    [ "$1" = Z ] || started=${20-}
 }
 
 running() { # running PIDFILE: true if the process runs; sets pid
     pid='' start=''
     [ -r "$1" ] && read -r pid start < "$1" || return 1
-    [ -n "$pid" ] && [ -n "$start" ] && [ "$(started "$pid")" = "$start" ]
+    [ -n "$pid" ] && [ -n "$start" ] && read_start "$pid" && [ "$started" = "$start" ]
 }
 
 can_run() { # can_run COMMAND: a builtin or an executable file
@@ -39,7 +44,8 @@ run_start() {
     }
     "$@" < /dev/null > /dev/null 2>&1 &
     pid=$!
-    echo "$pid $(started "$pid")" > "$file"
+    read_start "$pid"
+    echo "$pid $started" > "$file"
     # A command that rejects its arguments has usually exited by now.
     sleep 0.05
     running "$file" || {
