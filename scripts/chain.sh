@@ -8,7 +8,8 @@
 # Each argument is a command; its words are separated by blanks, without quoting or expansion. An
 # escalation stops at the first failure. A de-escalation continues, so that as much as possible is
 # stopped, and fails at the end. After half of the hook's time, vip.sh runs without waiting for its
-# turn: the hook may be killed before that, and two nodes would then have the address.
+# turn: the hook may be killed before that, and two nodes would then have the address. A copy of
+# vip.sh must keep that name. The daemon kills what is left of the timer when the hook exits.
 set -euf
 
 [ $# -ge 1 ] || {

@@ -16,11 +16,12 @@ usage() {
 
 # This starts no process, because a busy machine would spend the hook's time on that.
 read_start() { # read_start PID: sets started to its start time; empty if it is gone or a zombie
-    started=''
-    read -r stat 2> /dev/null < "/proc/$1/stat" || return 0
+    started='' stat=''
+    # The name of a process may contain newlines.
+    while read -r line; do stat=$line; done 2> /dev/null < "/proc/$1/stat" || return 0
     # shellcheck disable=SC2086  # the fields after the name must be split
     set -- ${stat##*) }
-    [ "$1" = Z ] || started=${20-}
+    [ "${1-}" = Z ] || started=${20-}
 }
 
 running() { # running PIDFILE: true if the process runs; sets pid

@@ -286,7 +286,7 @@ def test_scripts_alone_hold_a_vip_and_a_service_through_the_guardian(bench: Benc
 
 
 def test_a_chain_removes_its_address_even_if_an_earlier_step_hangs(tmp_path: Path) -> None:
-    """The step ends only once the address is gone, so waiting for it would give two holders."""
+    """The step exits only once the address is gone, so waiting for it would give two holders."""
     step = tmp_path / "step"
     step.write_text("while ip -o address | grep -q 10.0.0.100; do sleep 0.05; done\n")
     chain = f"{SCRIPTS}/chain.sh '{SCRIPTS}/vip.sh 10.0.0.100/24 lo' 'sh {step}'"
