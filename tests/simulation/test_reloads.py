@@ -25,6 +25,7 @@ def test_nodes_with_ever_changing_priorities_keep_all_invariants(seed: int) -> N
             if world.is_faulting:
                 priorities = tuple((m.name, rng.randrange(100)) for m in world.machines)
                 event = replace(event, priorities=priorities, failback=rng.random() < 0.5)
+                world.context.faults["priorities changed"] += 1  # no node is the best any more
             states.add(process.node.state.value)
             process.post(event)
         world.heap.after(rng.randrange(SECOND // 2), reload)

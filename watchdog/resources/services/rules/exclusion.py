@@ -20,7 +20,7 @@ from watchdog.resources.services.rules import contact
 from watchdog.resources.services.rules.choice import PromotionChoice
 from watchdog.resources.services.rules.payload import ElectionState
 from watchdog.resources.services.rules.record import copies_of
-from watchdog.resources.services.rules.recorder import COVER_MS, Recorder
+from watchdog.resources.services.rules.recorder import Recorder, cover_ms
 
 
 def is_binding(choice: PromotionChoice, kept: Recorder, election: ElectionState) -> bool:
@@ -44,7 +44,7 @@ def is_binding(choice: PromotionChoice, kept: Recorder, election: ElectionState)
             return False
     elif peer in choice.absent and (election.peer_exited or peer in election.declared_off):
         return True
-    limit_ms = COVER_MS + contact.latest_takeover_ms(election)
+    limit_ms = cover_ms() + contact.latest_takeover_ms(election)
     others = {*choice.instances, *choice.absent} - informed - {election.me}
     return all(choice.absent.get(node, 0) > limit_ms for node in others)
 

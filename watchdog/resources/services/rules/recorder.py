@@ -24,8 +24,6 @@ from watchdog.resources.services.rules.rank import Instance, next_promotion
 GRACE_MS: Final = 2_000
 """How long a replica stays listed after it has ceased to follow. A primary that is about to fail
 often loses its replicas first, and that must not prevent the failover."""
-COVER_MS: Final = LAG_MAX_MS + GRACE_MS
-"""A replica that lacks a write for so long leaves the record."""
 STAMP_PERIOD_MS: Final = 5_000
 """How often the primary's stamp is recorded, and how old it then is. The replicas have long stored
 one of that age."""
@@ -144,6 +142,11 @@ def listen(state: Recorder, election: ElectionState, now: int) -> Recorder:
     return state._replace(contact=contact._replace(has_gap=contact.has_gap and not state.is_closed))
 
 
+def cover_ms() -> int:
+    """Return for how long a replica may lack a write before it leaves the record."""
+    return LAG_MAX_MS + GRACE_MS
+
+
 def pulse(
     state: Recorder,
     reached_ms: Mapping[str, int],
@@ -156,17 +159,17 @@ def pulse(
 
     Each replica has received what it had at the time in `reached_ms`.
     """
-    contact, record, since_ms = state.contact, state.copy.record, -COVER_MS
+    contact, record, since_ms = state.contact, state.copy.record, -cover_ms()
     if not (is_active or isinstance(state.phase, Claiming)):
         if state.wanted.primary == election.me and not contact.has_gap:
             state = state._replace(closed_key=state.wanted.key)
         return state._replace(contact=contact._replace(pulse=0, cover_ms=0))
     if isinstance(state.phase, Serving):
-        since_ms = min((reached_ms.get(x, -COVER_MS) for x in record.replicas), default=now)
+        since_ms = min((reached_ms.get(x, -cover_ms()) for x in record.replicas), default=now)
     elif not contact.has_gap or (not is_active and state.stored == state.wanted):
         since_ms = now
-    if since_ms + COVER_MS > now and not election.has_stalled:
-        contact = contact.covered(since_ms + COVER_MS)
+    if since_ms + cover_ms() > now and not election.has_stalled:
+        contact = contact.covered(since_ms + cover_ms())
     is_news = record.key != state.pulsed_key
     return state._replace(contact=contact.pulsed(now, is_urgent=is_news), pulsed_key=record.key)
 
