@@ -53,10 +53,9 @@ class KillTimer:
         return ""
 
     def set(self, at_ns: int) -> None:
-        """Be killed at the CLOCK_BOOTTIME `at_ns`, unless `prepare` fails; 0 cancels that."""
-        self.prepare()
-        if self._timer is None:
-            return
+        """Be killed at the CLOCK_BOOTTIME `at_ns`; 0 cancels that."""
+        problem = self.prepare()
+        assert self._timer is not None, f"a deadline without a timer: {problem}"
         libc.timer_settime(self._timer, at_ns)
         # An overdue timer still waits for an interrupt, which the next system call could precede.
         if 0 < at_ns <= clock.boot_ns():

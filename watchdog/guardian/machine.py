@@ -148,8 +148,7 @@ class Machine:
         self._gateways = GatewayProber(plan, loop, log, feed, self._held_epoch)
         self._resolver = AddressResolver(loop, plan.node.scheduling, self._send_answer)
         device = machine_reset.DeviceFile(plan.node.watchdog_device)
-        if device.path:
-            self._warn_if("watchdog_timer_unavailable", device.kill_timer.prepare())
+        self.kill_timer = device.kill_timer
         self.hardware = machine_reset.HardwareWatchdog(device, policy_of(plan))
         self._hardware_timer = WakeupTimer(loop, lambda: self.hardware.dues, self._poll_watchdog)
         self._node: NodeProcess | None = None

@@ -376,6 +376,11 @@ def _test_watchdog(
     """Raise GuardianStartError if the watchdog fails its test. Call this after `_clean_up`."""
     if not plan.node.watchdog_device:
         return
+    if why := guardian.machine.kill_timer.prepare():
+        raise GuardianStartError(
+            f"cluster.watchdog_device needs a kernel timer, or a reset could follow the takeover; "
+            f"timer_create failed: {why}"
+        )
     has_leftovers = not are_vips_gone or record.dirty or record.has_services
     if policy_of(plan).has_services:
         groups = service_groups.ServiceGroups(service_groups.PREFIX + guardian.tag)

@@ -158,7 +158,6 @@ _DaemonWarning = Literal[
     "watchdog_not_kept_open",
     # the kernel cannot kill a guardian that freezes while it feeds the hardware watchdog, so the
     # reset could follow the takeover; `why` has the remedy
-    "watchdog_timer_unavailable",
 ]
 
 _NetworkWarning = Literal[

@@ -241,6 +241,16 @@ def test_an_invalid_watchdog_device_is_refused_at_startup(bench: Bench, tmp_path
     bench.wait_logged("is not there")
 
 
+def test_a_guardian_that_gets_no_kill_timer_refuses_its_watchdog(
+    bench: Bench, hardware: Hardware
+) -> None:
+    """Its reset could follow the takeover."""
+    bench.start("prlimit", "--sigpending=0", watchdog={"device": hardware.path, "timeout_ms": 1000})
+    assert bench.process.wait(START_S) == 2
+    bench.wait_logged("LimitSIGPENDING=")
+    assert not hardware.armed_at
+
+
 @pytest.fixture
 def stuck(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     """While this file exists, no VIP can be removed."""

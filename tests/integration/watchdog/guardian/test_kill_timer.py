@@ -32,10 +32,10 @@ def test_no_system_call_follows_a_missed_deadline() -> None:
     assert run(code) == (-signal.SIGKILL, "early\n")
 
 
-def test_a_process_that_gets_no_timer_reports_why_and_continues() -> None:
+def test_a_process_that_gets_no_timer_reports_why_and_cannot_set_a_deadline() -> None:
     limit = "resource.setrlimit(resource.RLIMIT_SIGPENDING, (0, 0))"
-    code, said = run(f"{limit}; timer.set(1); print(timer.prepare())")
-    assert code == 0
+    code, said = run(f"{limit}; print(timer.prepare()); timer.set(1 << 60)")
+    assert code == 1
     assert "LimitSIGPENDING=" in said
 
 
