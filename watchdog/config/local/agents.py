@@ -196,7 +196,7 @@ def lag_notices(config: Config, node: str | None) -> Iterator[OptionProblem]:
         plan = service_plan(name, service)
         is_oracle = plan.target.endswith("/mysql") and not shutil.which("mariadb")
         if plan.where == "promoted" and plan.is_drbd:
-            yield from _drbd_notices(plan)
+            yield from _drbd_notices(config, plan)
         elif plan.where == "promoted" and (is_oracle or not plan.lag_unit):
             yield OptionProblem(
                 ("service", name, "agent"),
@@ -208,7 +208,7 @@ def lag_notices(config: Config, node: str | None) -> Iterator[OptionProblem]:
             )
 
 
-def _drbd_notices(plan: ServicePlan) -> Iterator[OptionProblem]:
+def _drbd_notices(config: Config, plan: ServicePlan) -> Iterator[OptionProblem]:
     if key := drbd.hiding_parameter(plan):
         yield OptionProblem(
             ("service", plan.name, "params"),
@@ -228,6 +228,16 @@ def _drbd_notices(plan: ServicePlan) -> Iterator[OptionProblem]:
         risk, remedy = durability.describe(unsafe)
         path = "service", plan.name, "agent"
         yield OptionProblem(path, f"[service.{plan.name}] {risk}", why, remedy)
+    cluster = config.cluster
+    can_reset = cluster.self_fence != "off" or cluster.watchdog_device or cluster.fence
+    if not (unsafe or can_reset):
+        yield OptionProblem(
+            ("service", plan.name, "agent"),
+            f"[service.{plan.name}] can stay down until you reset a machine",
+            "DRBD suspends the I/O of a primary that loses its peer and its lease, "
+            "so its services cannot stop",
+            "set `self_fence`, `watchdog_device` or `fence` in [cluster]",
+        )
 
 
 def _can_promote(meta: AgentMetadata) -> bool:

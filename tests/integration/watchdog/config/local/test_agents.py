@@ -147,18 +147,24 @@ def test_check_states_the_limits_of_drbd_except_on_a_witness(line, option, said,
 
 
 @pytest.mark.parametrize(
-    ("handler", "said"),
+    ("handler", "line", "said"),
     [
-        ("/run/quorumdog.drbd/fence-peer", ""),
-        ('"/usr/lib/drbd/crm-fence-peer.9.sh --timeout 9"', "needs Pacemaker"),
-        ("/bin/true", "must hold back"),
+        ("/run/quorumdog.drbd/fence-peer", 'self_fence = "sysrq"', ""),
+        ("/run/quorumdog.drbd/fence-peer", 'watchdog_device = "/dev/absent"\ntiming = "wan"', ""),
+        ("/run/quorumdog.drbd/fence-peer", 'fence = ["/bin/true", "{node}"]', ""),
+        ("/run/quorumdog.drbd/fence-peer", "", "cannot stop"),
+        ('"/usr/lib/drbd/crm-fence-peer.9.sh --timeout 9"', "", "needs Pacemaker"),
+        ("/bin/true", "", "must hold back"),
     ],
 )
-def test_check_accepts_only_our_fence_peer_handler(handler, said, tmp_path, monkeypatch):
+def test_check_asks_for_our_fence_peer_handler_and_a_reset(
+    handler, line, said, tmp_path, monkeypatch
+):
     script(tmp_path, f"echo 'fencing resource-and-stonith;\nfence-peer {handler};'")
     (tmp_path / "agent").rename(tmp_path / "drbdadm")
     monkeypatch.setitem(ENVIRONMENT, "PATH", f"{tmp_path}:{ENVIRONMENT['PATH']}")
     script(tmp_path, f"echo '{XML}'")
     agent = (tmp_path / "agent").rename(tmp_path / "drbd")
-    config = loaded(tmp_path, f'{GOOD}[service.app]\nagent = "ocf:{agent}"\n').config
+    text = GOOD.replace("[cluster]", f"[cluster]\n{line}")
+    config = loaded(tmp_path, f'{text}[service.app]\nagent = "ocf:{agent}"\n').config
     assert [said in x.why for x in lag_notices(config, "alpha")] == [True] * bool(said)
