@@ -381,7 +381,8 @@ LOGICAL_DECODING_AHEAD: Final = Condition(
     "can have rows that the new primary lacks, and skip others.",
     confirm="Run `SHOW synchronized_standby_slots` on the primary.",
     cause="logical decoding waits for no standby, so its consumers can diverge in a failover",
-    remedy="list the standbys' slots in synchronized_standby_slots on the primary",
+    remedy="set a different primary_slot_name on each standby, and list these names in "
+    "synchronized_standby_slots on the primary",
 )
 LOGICAL_DECODING_WAITS: Final = Condition(
     Pg.LOGICAL_DECODING_WAITS,

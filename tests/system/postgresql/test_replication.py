@@ -669,7 +669,10 @@ def test_logical_decoding_continues_after_a_failover_without_alter_system(pair) 
     servers.ask("a", "CREATE TABLE events (n int)")
     pair.set("a", sync_replication_slots="on")
     use_slot(pair, sync_replication_slots="on")
+    state = pair.keepers["a"].state
+    pair.until("a warning", lambda: "decoding_ahead" in str(state.published.get("warnings")))
     pair.set("a", synchronized_standby_slots="mine")
+    pair.until("no warning", lambda: "decoding_ahead" not in str(state.published["warnings"]))
     for name in "ab":
         with (servers.data(name) / "postgresql.conf").open("a") as file:
             file.write("allow_alter_system = off\n")

@@ -186,9 +186,10 @@ def logical_slot_warnings(slots: Iterable[ReplicationSlot]) -> list[Report]:
     return [of_replication.LOGICAL_SLOTS.report(slots=shown)] if names else []
 
 
-def decoding_warnings(local: LocalState, slots: Iterable[ReplicationSlot]) -> list[Report]:
+def decoding_warnings(local: LocalState, slots: Collection[ReplicationSlot]) -> list[Report]:
     """Return the warning about a primary's failover slots that can get ahead of its standbys."""
-    is_configured = local.settings[AWAITED_SLOTS] or local.stored.awaited_slots
+    is_alone = not any(x.is_active and is_member_slot(local, x) for x in slots)
+    is_configured = local.settings[AWAITED_SLOTS] or (local.stored.awaited_slots and is_alone)
     is_exposed = not is_configured and any(x.is_failover and not x.is_invalid for x in slots)
     return [of_replication.LOGICAL_DECODING_AHEAD.report()] if is_exposed else []
 

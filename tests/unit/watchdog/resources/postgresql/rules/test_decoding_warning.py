@@ -23,3 +23,13 @@ def test_a_failover_slot_must_wait_for_a_standby(slot, listed, inherited, warns)
     local = local.storing(local.stored._replace(awaited_slots=inherited))
     found = [one.code for one in streaming.decoding_warnings(local, [slot])]
     assert found == ["logical_decoding_ahead"] * warns
+
+
+def test_the_inherited_slot_of_an_absent_standby_does_not_cover_another_standby():
+    settings = {streaming.AWAITED_SLOTS: "", conninfo.TOPOLOGY_SETTING: ""}
+    local = streaming.LocalState("a", settings, is_standby=False)
+    local = local.storing(local.stored._replace(awaited_slots=("b",), slots={"b": "b", "c": "c"}))
+    found = streaming.decoding_warnings(
+        local, [SLOT, streaming.ReplicationSlot("c", is_active=True)]
+    )
+    assert [one.code for one in found] == ["logical_decoding_ahead"]
