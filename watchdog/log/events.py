@@ -156,8 +156,6 @@ _DaemonWarning = Literal[
     # the hardware watchdog is closed after each keepalive, which fills the kernel's log; raise
     # `watchdog_timeout`
     "watchdog_not_kept_open",
-    # the kernel cannot kill a guardian that freezes while it feeds the hardware watchdog, so the
-    # reset could follow the takeover; `why` has the remedy
 ]
 
 _NetworkWarning = Literal[
