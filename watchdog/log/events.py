@@ -248,6 +248,8 @@ _WorkloadWarning = Literal[
     # an action on the server, or its preparation for a takeover, failed and is retried
     "order_failed",
     "server_not_tended",
+    # the daemon exits although a job may still change PostgreSQL's data: `why`
+    "server_work_not_ended",
     # an operator previewed or accepted the data loss of `quorumdog takeover` or `quorumdog rejoin`
     "takeover_ordered",
     "rejoin_ordered",

@@ -24,6 +24,8 @@ Versions before 0.4.0 ignore them.
 """
 SYNCHRONOUS_KEY: Final = "confirming"
 """The JSON key under which the primary's manager publishes which members confirm commits."""
+PAUSED_KEY: Final = "paused"
+"""The JSON key under which a manager names its node during a pause, once no job runs there."""
 TOPIC: Final = "postgresql"
 FACT_KEY: Final = "summary"
 """The JSON key under which the PostgreSQL manager reports its server's state (`ServerFact`).
@@ -148,6 +150,10 @@ def confirming_in_payload(payload: str) -> ConfirmingMembers:
             return ConfirmingMembers(number, tuple(x for x in nodes if isinstance(x, str)), awaited)
         case _:
             return ConfirmingMembers()
+
+
+def confirms_pause(payload: str, node: str) -> bool:
+    return f'"{PAUSED_KEY}"' in payload and _split(payload)[1]["published"].get(PAUSED_KEY) == node
 
 
 def listener_in_payload(payload: str) -> tuple[int, bool]:

@@ -247,6 +247,7 @@ class NodeStatus(TypedDict):
     checks: dict[str, CheckStatus]
     called_dead_by: list[str]
     postgresql: NodePostgresql | None
+    postgresql_paused: bool
     services: dict[str, str] | None
     """The state of each service on this member, by service name.
 

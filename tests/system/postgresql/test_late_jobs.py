@@ -8,18 +8,23 @@ import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 
+import pytest
+
+from harness.postgresql import run_as_owner
 from tests.system.operator_actions import quorumdog
-from tests.system.postgresql.servers import PATIENCE_S, wait
+from tests.system.postgresql.servers import KILLED, PATIENCE_S, wait
 from tests.system.postgresql.test_admin import ROWS, diverged
 from tests.system.postgresql.test_cluster import site, wait_for_insert
+from tests.system.postgresql.test_rejoin import CRASH
 from watchdog.guardian.directories import GUARDIAN_LOCK
-from watchdog.resources.postgresql import postmaster
+from watchdog.resources.postgresql import files, postmaster
 from watchdog.resources.postgresql.admin import clone, rewind_mark
 from watchdog.resources.postgresql.admin.installation import ADOPTION_FILE, AdoptionFile
-from watchdog.resources.postgresql.admin.permit import LockByte, PermitIssuer
+from watchdog.resources.postgresql.admin.permit import PermitIssuer
 from watchdog.resources.postgresql.admin.rejoin import finish_interrupted
 from watchdog.resources.postgresql.markers import STANDBY_SIGNAL, is_being_restored, origin_of
 from watchdog.resources.postgresql.rules.server import ServerRole, ServerState
+from watchdog.system.job_locks import LockByte
 from watchdog.system.slot_format import KEEPER_STATE
 
 AFTER = """
@@ -136,14 +141,69 @@ def test_a_cancelled_job_leaves_a_standby_running(make_servers):
     assert postmaster.find(servers.data("a")).pid == server.pid
 
 
-def test_a_rewind_that_has_begun_is_finished_without_the_daemon(make_servers):
+def cold_backup(servers):
+    """Return a function that copies the present data of `a` over its files, keeping their modes."""
+    data = servers.data("a")
+    run_as_owner("cp", "-a", str(data), f"{data}.cold")
+    return lambda: run_as_owner("cp", "-r", f"{data}.cold/.", str(data))
+
+
+def expect_clone_that_keeps_the_backup(servers):
+    assert servers.work("rejoin", "a", "b") == ""
+    servers.wait("a", ROWS, "1 3")
+    data = servers.data("a")
+    cold = data.with_suffix(".cold")
+    for volume, pattern in (("", "base/*/*"), ("", "global/*"), ("pg_wal", "0*")):
+        for file in (cold / volume).glob(pattern):
+            name = file.relative_to(cold / volume)
+            (kept,) = (data / volume / files.KEPT_ON_VOLUME).glob(f"*/{name}")
+            assert kept.read_bytes() == file.read_bytes()
+    assert files.KEPT_ON_VOLUME in "".join(files.saved_wal_notices(data))
+
+
+@pytest.mark.parametrize("is_crash", [False, True])
+def test_a_rewind_ends_with_its_job_and_a_backup_copied_over_it_is_kept(is_crash, make_servers):
     servers = make_servers("", "-k")
     diverged(servers)
-    prelude = AFTER.format("local_wal.LocalWal.preserving", EXIT)
-    assert "has exited" in servers.work("rejoin", "a", "b", "rewind", prelude)
-    assert postmaster.find(servers.data("a")) is None
-    assert servers.work("rejoin", "a", "b", "rewind") == ""
-    servers.wait("a", ROWS, "1 3")
+    data, restore = servers.data("a"), cold_backup(servers)
+    pids = data.with_name("pids")
+    with ThreadPoolExecutor() as pool, keeper(servers) as permits:
+        prelude = STUCK_REWIND.format(f"echo $PPID $$ >{pids}; exec sleep 600")
+        job = pool.submit(servers.work, "rejoin", "a", "b", prelude=prelude)
+        wait("the rewind", lambda: pids.exists() and pids.read_text())
+        job_pid, rewind_pid = map(int, pids.read_text().split())
+        assert permits.has_job()
+        if is_crash:
+            os.kill(job_pid, signal.SIGKILL)
+        permits.revoke()
+        wait("its end", lambda: not (permits.has_job() or postmaster.is_alive(rewind_pid)))
+    assert (KILLED if is_crash else "cancelled") in job.result()
+    restore()
+    run_as_owner("touch", str(data / "dump.sql"))
+    with guardian(servers):
+        expect_clone_that_keeps_the_backup(servers)
+    assert any(data.rglob("dump.sql"))
+
+
+def test_a_backup_copied_over_an_interrupted_swap_is_kept(make_servers):
+    servers = make_servers()
+    diverged(servers)
+    restore = cold_backup(servers)
+    crash = CRASH.format("durable.rename", "str(args[1]).endswith('old/base')")
+    assert servers.work("rejoin", "a", "b", prelude=crash) == KILLED
+    restore()
+    expect_clone_that_keeps_the_backup(servers)
+
+
+def test_a_backup_copied_over_the_preparations_for_a_rewind_is_recognized(make_servers):
+    servers = make_servers("", "-k")
+    diverged(servers)
+    data, restore = servers.data("a"), cold_backup(servers)
+    crash = CRASH.format("rejoin.DataRebuild._recover", "True")
+    assert servers.work("rejoin", "a", "b", prelude=crash) == KILLED
+    assert not origin_of(data, ServerState(ServerRole.ABSENT)).starts_as_primary
+    restore()
+    assert origin_of(data, ServerState(ServerRole.ABSENT)).starts_as_primary
 
 
 def test_a_cold_copy_ends_a_rewind_and_is_not_taken_for_its_remains(make_servers):
@@ -238,8 +298,9 @@ def test_a_pause_cancels_a_copy_which_is_repeated_afterwards():
                 databases.instance(second).stop("immediate")
                 state.update(half_done="planted")
             wait("the copy", lambda: databases.ask(primary, copy))
-            assert quorumdog(cluster, first, "pause", "--for", "10m").returncode == 0
-            wait("its end", lambda: not (data / clone.STAGE).exists(), seconds=15)
+            paused = quorumdog(cluster, first, "pause", "--for", "10m")
+            assert (paused.returncode, paused.stderr) == (0, "")
+            assert not (data / clone.STAGE).exists()
         finally:
             os.kill(int(checkpointer), signal.SIGCONT)
         assert postmaster.find(data) is None

@@ -36,7 +36,7 @@ AFTER_REWIND = (
     ("source.SourceServer.transfer", "'--dry-run' not in args"),
     ("clone._put_back", "True"),
     ("source.SourceServer.transfer", "'pg_basebackup' in args"),
-    ("durable.rename", "str(args[1]).endswith('old/global')"),
+    ("durable.rename", "args[1].match('*kept-files/*/global')"),
     ("durable.rename", "str(args[0]).endswith('new/base')"),
     ("clone.install", "True"),
 )

@@ -484,6 +484,11 @@ NOTICE: Final = """\
 Health checks, priorities and failback now cause no failover. Elections continue: a coordinator that
 crashes or loses its lease still releases the VIPs, and another node takes over, preferably one
 whose checks pass. `quorumdog resume` cancels the pause."""
+CONFIRM_S: Final = 10.0
+UNCONFIRMED: Final = """\
+warning: {0} has not confirmed the pause, and may still rewind or re-clone PostgreSQL's data
+  before you restore a backup on {0}, repeat this command until it prints no warning, or stop
+  quorumdog there and wait until `pgrep -f postgresql.admin` finds nothing"""
 
 
 @click.command(cls=HintingCommand)
@@ -503,6 +508,9 @@ def pause_command(
     VIPs, and another node takes over, preferably one whose checks pass. `quorumdog switchover` and
     `quorumdog drain` work as usual.
 
+    A pause cancels any rewind or re-clone of PostgreSQL. The command waits up to 10 s for that, and
+    warns about each node that has not confirmed it. Do not restore a backup on such a node.
+
     Exit code: 0 done, 1 refused (the reason is printed), 3 the daemon is unreachable.
     """
     if cancel:
@@ -512,9 +520,32 @@ def pause_command(
     fields = duration_fields(span, forever=forever)
     daemon = find(**where)
     # Exits if the daemon is not that of --node.
-    daemon.status()
+    body = daemon.status()
     click.echo(daemon.command("pause", {**fields, "reason": reason, "by": user()}))
     click.echo(NOTICE)
+    if body["postgresql_problems"] is not None:
+        for name in _await_confirmations(daemon, body):
+            click.echo(UNCONFIRMED.format(printable(name)), err=True)
+
+
+def _await_confirmations(daemon: DaemonSocket, before: StatusReply) -> list[str]:
+    """Return the nodes on which a job may still change PostgreSQL's data.
+
+    What a peer has sent before this command may refer to an earlier pause.
+    """
+    missing = [row for row in before["nodes"] if row["role"] != "witness"]
+    began_s = time.monotonic()
+    while (waited_s := time.monotonic() - began_s) < CONFIRM_S and (body := daemon.try_status()):
+        missing = [
+            row
+            for row in body["nodes"]
+            if row["role"] != "witness"
+            and not (row["postgresql_paused"] and (row["last_heard_s"] or 0) < waited_s - POLL_S)
+        ]
+        if not any(row["reachable"] for row in missing):
+            break
+        time.sleep(SETTLE_POLL_S)
+    return [row["name"] for row in missing]
 
 
 pause_command.params += DAEMON_PARAMS

@@ -7,8 +7,8 @@ agent can stop.
 `AdminLauncher` starts the privileged PostgreSQL admin program for the keeper. The keeper chooses
 only a predefined command and a node name. All other arguments come from the configuration or the
 node process. Under systemd the program runs in its own unit, because the guardian's unit cannot
-write to the server's files. Only one instance runs at a time. It enforces its own timeouts and is
-never killed here.
+write to the server's files. Only one instance runs at a time. It enforces its own timeouts, and is
+killed only if it holds up the guardian's exit for minutes.
 
 `KeeperHandler` answers each request of the keeper and of the service runner once, without blocking.
 
@@ -18,8 +18,10 @@ and fencing.
 """
 
 import os
+import signal
 import sys
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Final, assert_never
 
 from watchdog.child.packets import (
@@ -52,7 +54,10 @@ from watchdog.guardian.rules.actions import (
 from watchdog.guardian.rules.policy import Due, policy_of
 from watchdog.observation import Unknown
 from watchdog.plan.model import Plan
-from watchdog.system import procfs
+from watchdog.system import job_locks, procfs
+from watchdog.system.file_checks import open_own
+from watchdog.system.job_locks import LockByte
+from watchdog.system.slot_format import KEEPER_STATE
 from watchdog.timing import clock
 from watchdog.timing.instant import MS, SECOND
 
@@ -269,8 +274,10 @@ the program exits."""
 DURING_SHUTDOWN: Final = ("--property=DefaultDependencies=no", "--property=Before=shutdown.target")
 """Unit options that let `standby.signal` be written while systemd is shutting the host down."""
 CLOSE_NS: Final = 4 * SECOND
-"""How long the exit waits for each job."""
-CLOSE_POLLS_MAX: Final = 1000
+"""How long the exit waits for a job that cannot damage a restore, or that it has killed."""
+CANCEL_NS: Final = 120 * SECOND
+"""How long a cancelled job may take to clean up. It exceeds the time to start and stop a server."""
+CLOSE_POLLS_MAX: Final = 30_000
 CLOSE_PAUSE_S: Final = 0.005
 
 Answer = Callable[[RequestEnded], None]
@@ -318,22 +325,46 @@ class AdminLauncher:
     def close(self, extend_stop: Callable[[int], None]) -> None:
         """At shutdown, configure PostgreSQL to start only as a standby, and wait for that.
 
-        The keeper's exit has cancelled its job, which must exit first. A job that outlasts this
-        process leaves a stopped server's data to its operator. `extend_stop` asks for more time.
+        A restore may follow, so no job that changes the data outlasts this process, not even one
+        of an earlier guardian. `extend_stop` asks for more time.
         """
         if not self._is_used:
             return
-        extend_stop(2 * CLOSE_NS)
-        self._wait_for_job()
+        extend_stop(2 * (CANCEL_NS + 2 * CLOSE_NS))
+        locks = self._cancel_jobs()
+        self._wait_while(self._is_busy, CLOSE_NS)
         if not self._is_busy():
+            if locks is not None:
+                os.close(locks)
             self._start("adopt", "")
-        self._wait_for_job()
+            self._wait_while(self._is_busy, CLOSE_NS)
+            self._cancel_jobs()
 
-    def _wait_for_job(self) -> None:
-        until = Due(clock.now(), CLOSE_NS)
+    def _cancel_jobs(self) -> int | None:
+        """Return a descriptor that denies all permits while it is open."""
+        try:
+            locks = open_own(os.path.join(self._plan.node.data_dir, KEEPER_STATE))
+            job_locks.hold(locks, LockByte.KEEPER)
+            self._await_cancelled_job(lambda: job_locks.holder(locks, LockByte.JOB))
+        except OSError as error:
+            self._log.warning("server_work_not_ended", why=str(error))
+            return None
+        return locks
+
+    def _await_cancelled_job(self, find: Callable[[], int | None]) -> None:
+        self._wait_while(lambda: find() is not None, CANCEL_NS)
+        if (pid := find() or 0) > 0:
+            with suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGKILL)
+            self._wait_while(lambda: find() is not None, CLOSE_NS)
+        if find() is not None:
+            raise TimeoutError(f"process {pid} cannot be killed; restore no backup until it exits")
+
+    def _wait_while(self, is_pending: Callable[[], bool], limit_ns: int) -> None:
+        until = Due(clock.now(), limit_ns)
         for _ in range(CLOSE_POLLS_MAX):
             self._reaper.reap()
-            if not self._is_busy() or until.is_past(clock.now()):
+            if not is_pending() or until.is_past(clock.now()):
                 return
             clock.pause(CLOSE_PAUSE_S)
 

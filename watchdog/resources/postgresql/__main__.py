@@ -63,6 +63,7 @@ def _create(context: ManagerContext, *, binds_promotions: bool) -> Keeper:
         saved_wal = DivergedWalLog(Path(data), log)
         permits = PermitIssuer(state_fd, lambda: state.lease_ms)
         admin = AdminRequests(guard, node.run_dir, permits, servers.for_guardian, saved_wal.update)
+        state.has_job = admin.has_job
         registration = PostmasterRegistration(
             Path(data),
             guard,

@@ -213,7 +213,8 @@ def saved_wal_notices(data: Path) -> Iterator[str]:
         for kept in filter(entries, places):
             yield (
                 f"files that the primary lacks are kept in {kept.resolve()}; check that they are "
-                "not needed, as after DROP TABLE, then delete the directory"
+                "not needed, as after DROP TABLE or an interrupted rewind, then delete the "
+                "directory"
             )
     if found := saved_diverged_wal(data):
         yield (

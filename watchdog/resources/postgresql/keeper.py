@@ -619,6 +619,8 @@ class Keeper:
         shared.primary = report.primary_node(machine)
         shared.peers = {node: payload.published or {} for node, payload in view.payloads.items()}
         shared.is_paused = view.cluster.paused
+        is_idle = shared.is_paused and machine.hold.decision is None and not shared.has_job()
+        shared.publish(postgresql.PAUSED_KEY, view.node if is_idle else None)
         shared.restart_epoch = report.restart_epoch(view) or 0
         shared.may_unlock = unlock_notice.is_echoed(machine.unlock_notice, view)
         if shared.restart_epoch:

@@ -25,11 +25,12 @@ from typing import Final
 from watchdog.child.packets import PromotionWanted, ServerFound, ServerWanted, VipsWanted
 from watchdog.conditions import postgresql as conditions
 from watchdog.resources.postgresql import markers, postmaster
-from watchdog.resources.postgresql.admin.permit import LockByte, PermitIssuer
+from watchdog.resources.postgresql.admin.permit import PermitIssuer
 from watchdog.resources.postgresql.rules.cluster_state import ClusterState
 from watchdog.resources.postgresql.rules.machine.restore import UNFINISHED
 from watchdog.resources.process import GuardianClient
 from watchdog.system import procfs
+from watchdog.system.job_locks import LockByte
 
 REPORT: Final = "server.report"
 """The file in the run directory to which an admin job writes its progress or error."""
@@ -87,6 +88,10 @@ class AdminRequests:
         if why := reply.result():
             raise OSError(why)
         return is_permitted
+
+    def has_job(self) -> bool:
+        """This includes a job that an earlier keeper has requested."""
+        return self._lock.locked() or self._permits.has_job()
 
     async def _ask(self, request: ServerWanted) -> str:
         try:

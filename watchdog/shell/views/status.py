@@ -477,6 +477,10 @@ def _node(
             m.name for m in plan.node.members if member.name in rows[m.name]["verdicts"]
         ],
         "postgresql": _server(row, rows),
+        "postgresql_paused": any(
+            postgresql.confirms_pause(payload, member.name)
+            for payload in (process.keeper_payload, *process.payloads)
+        ),
         "services": None
         if is_local
         else services.states_in_payload(process.runner_payloads.get(member.name, "")),

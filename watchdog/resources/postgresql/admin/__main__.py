@@ -67,8 +67,10 @@ class AdminJob:
 
     def _work_on_data(self, granted: permit.JobPermit) -> None:
         options, state = self._options, self._state
-        with adoption.opened(Path(options.data), state) as instance:
-            if options.work != "adopt":
+        with adoption.opened(Path(options.data), state, may_repair=granted.is_valid()) as instance:
+            if options.work == "adopt":
+                granted.release_data()  # it may archive WAL for a long time
+            else:
                 maintenance.require_unused(instance.data, maintenance.MODIFYING)
             self._accept_replaced_data(instance)
             starter = StandbyStarter(

@@ -49,16 +49,17 @@ redirect a connection."""
 
 
 @contextmanager
-def opened(data: Path, state: AdoptionFile) -> Iterator[Installation]:
+def opened(data: Path, state: AdoptionFile, *, may_repair: bool = True) -> Iterator[Installation]:
     """Yield the server's installation, while acting as the owner of its data directory.
 
-    An interrupted rewind or clone is finished or undone first.
+    With `may_repair`, an interrupted rewind or clone is finished or undone first.
     """
     owner = pinned_owner(data, state)
     os.chdir("/")
     with owner.privileges():
         maintenance.require_unused(data, maintenance.CREATING)
-        rejoin.finish_interrupted(data, state)
+        if may_repair:
+            rejoin.finish_interrupted(data, state)
         _cancel_exclusive_backup(data, state)
         with chdir(data):  # paths in primary_conninfo and restore_command may be relative
             yield installation.find(data, owner, state.last_start())

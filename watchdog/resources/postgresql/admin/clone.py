@@ -287,6 +287,8 @@ FAILED: Final = f"{STAGE}/failed"
 """The directory to which an earlier, failed copy is moved when a new copy replaces it. Moving it to
 OLD would overwrite the node's original data."""
 JOURNAL: Final = f"{STAGE}/renames"
+STAMP: Final = f"{STAGE}/stamp"
+"""The `rewind_mark.stamp_of` the data that the journal applies to."""
 WRITES: Final = f"{STAGE}/writes"
 """A JSON file that lists the files, such as the configuration, to write after the data has been
 swapped."""
@@ -473,12 +475,19 @@ class BaseBackup:
                 raise AdminError(f"the primary has removed WAL segment {name}; raise wal_keep_mib")
             durable.write(directory / name, content.ljust(size, b"\0"))
 
-    def commit(self, writes: Mapping[Path, str | None], modes: Mapping[Path, int]) -> None:
+    def commit(
+        self,
+        writes: Mapping[Path, str | None],
+        modes: Mapping[Path, int],
+        *,
+        keeps_old: bool = False,
+    ) -> None:
         """Make the swap of old and new data final by writing its journal. Stop the server first.
 
         `install` then performs the swap, in this process or, after a crash, in a later one.
         `writes` maps additional files to their contents; None creates a directory. `modes` has
-        the widest permissions that some of them may get.
+        the widest permissions that some of them may get. With `keeps_old`, only an operator deletes
+        the old data.
         """
         data = self._data
         lifecycle.block_starts(data)  # the entries must not change once they are listed
@@ -489,6 +498,8 @@ class BaseBackup:
             if _holds_wal(path) or not (data / NEW / path.name).exists():
                 skipped.add(path.name)
         old = FAILED if _has_old_data(data) else OLD
+        if keeps_old:
+            old = f"{files.KEPT_ON_VOLUME}/{time.strftime('%Y%m%d-%H%M%S')}-{os.urandom(4).hex()}"
         linked = {path.resolve() for path in tablespace_links(data).values()} - self._shared
         renames = []
         for volume in _volumes(data):
@@ -506,6 +517,7 @@ class BaseBackup:
         kept_files.before_swap(self._instance, data / NEW, replaced, self._lacking)
         rows = [(path, content, modes.get(path, ANY_MODE)) for path, content in writes.items()]
         durable.write(data / WRITES, json.dumps(rows, default=str), 0o600)
+        durable.write(data / STAMP, rewind_mark.stamp_of(data))
         permit.require()
         durable.write(data / JOURNAL, json.dumps(renames, default=str))
 
@@ -530,16 +542,27 @@ def is_staged(data: Path) -> bool:
     return (data / JOURNAL).exists()
 
 
+def is_overwritten(data: Path) -> bool:
+    """Return True if a backup was copied over an interrupted swap, which must then not continue."""
+    return is_staged(data) and durable.read(data / STAMP) not in ("", rewind_mark.stamp_of(data))
+
+
+def remove_journal(data: Path) -> None:
+    (data / JOURNAL).unlink()
+    durable.sync(data / STAGE)
+
+
 def install(data: Path, on_installed: Callable[[], None]) -> None:
     """Swap the staged base backup with the old data, skipping renames that an earlier run did."""
     for origin, target in json.loads(durable.read(data / JOURNAL)):
         if not os.path.lexists(data / target):
             durable.rename(data / origin, data / target)
-    for name, *details in json.loads(durable.read(data / WRITES) or "[]"):
+    if writes := json.loads(durable.read(data / WRITES) or "[]"):
+        durable.write(data / STAMP, "")  # they include PG_VERSION
+    for name, *details in writes:
         write_file(Path(name), *details)
     on_installed()
-    (data / JOURNAL).unlink()
-    durable.sync(data / STAGE)
+    remove_journal(data)
 
 
 def write_file(path: Path, content: str | None, widest: int = ANY_MODE) -> None:

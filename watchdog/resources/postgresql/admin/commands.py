@@ -19,7 +19,7 @@ from typing import Any, Final, TypeVar
 
 from watchdog.observation import UnknownError
 from watchdog.resources.postgresql.admin import permit
-from watchdog.system import access, procfs
+from watchdog.system import access, libc, procfs
 from watchdog.system.postgresql_group import server_group
 
 PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
@@ -215,8 +215,15 @@ def run_while_progressing(
     Activity of its children is ignored: the child of `pg_basebackup` streams WAL even while the
     backup hangs. Until `has_begun` is true of its stderr, the program may be idle for BEGIN_S.
     """
+    job = os.getpid()
+
+    def die_with_job() -> None:  # nothing would cancel or await an orphan
+        libc.set_parent_death_signal(signal.SIGKILL)
+        if os.getppid() != job:
+            os._exit(1)
+
     permit.require()
-    with spawn(argv, popen_args) as program:
+    with spawn(argv, {**(popen_args or {"cwd": "/"}), "preexec_fn": die_with_job}) as program:
         last: list[object] = []
         since = time.monotonic()
         while not program.wait_while_permitted(TICK_S):

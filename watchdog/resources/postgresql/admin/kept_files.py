@@ -109,6 +109,10 @@ def before_swap(
         found -= here
 
 
+def set_aside(data: Path, entries: Collection[Path]) -> None:
+    _keep(entries, data, data / files.KEPT_ON_VOLUME, may_link=True)
+
+
 def _keep(found: Collection[Path], root: Path, directory: Path, *, may_link: bool) -> None:
     if not found:
         return

@@ -5,8 +5,8 @@ recognized. So a job needs a *permit*: a lock that the keeper holds on one byte 
 The kernel releases it when the keeper dies, and guardians of every version pass that file.
 
 A job checks its permit while it waits for a PostgreSQL program, and before each step that changes
-the data. Without it, the job kills its programs, undoes its preparations, and exits. Only a
-`pg_rewind` that is writing continues, because killing it would destroy the data.
+the data. Without it, the job kills its programs, undoes its preparations, and exits. `pause` and
+the daemon's exit wait for that.
 
 The guardian's own jobs have no keeper, and a keeper up to version 0.5.0 holds no lock. Those jobs
 are permitted for as long as the guardian runs.
@@ -14,15 +14,15 @@ are permitted for as long as the guardian runs.
 
 import fcntl
 import os
-import struct
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from enum import IntEnum
 from pathlib import Path
 from typing import Final
 
 from watchdog.resources.postgresql import postmaster
+from watchdog.system import job_locks
+from watchdog.system.job_locks import LockByte
 from watchdog.system.slot_format import KEEPER_STATE
 from watchdog.timing import clock
 
@@ -30,18 +30,6 @@ GUARDIAN_LOCK: Final = "guardian.lock"
 CANCELLED: Final = (
     "the job was cancelled, because the daemon has exited, is paused or has lost its lease"
 )
-_FLOCK: Final = struct.Struct("hhqqi4x")
-
-
-class LockByte(IntEnum):
-    KEEPER = 0
-    """The keeper issues permits."""
-    PERMIT = 1
-    BOUND = 2
-    """The job need no longer guard the primary that it has started."""
-    HEARTBEAT = 3
-    """The start of a range with one byte per millisecond of the clock. The keeper keeps extending
-    its lock into the future, so the present byte is unlocked if the keeper is frozen."""
 
 
 class JobCancelledError(Exception):
@@ -60,7 +48,10 @@ class PermitIssuer:
         fcntl.lockf(self._fd, fcntl.LOCK_SH | fcntl.LOCK_NB, until_ms, LockByte.HEARTBEAT)
 
     def hold(self, byte: LockByte) -> None:
-        fcntl.lockf(self._fd, fcntl.LOCK_SH | fcntl.LOCK_NB, 1, byte)
+        job_locks.hold(self._fd, byte)
+
+    def has_job(self) -> bool:
+        return job_locks.holder(self._fd, LockByte.JOB) is not None
 
     def revoke(self) -> None:
         fcntl.lockf(self._fd, fcntl.LOCK_UN, 0, LockByte.PERMIT)
@@ -74,6 +65,13 @@ class JobPermit:
         self._keeper_fd = _open(data_dir / KEEPER_STATE)
         self._keeper_pid = self._holder(LockByte.KEEPER)
         self._is_valid = True
+        if self._keeper_fd is not None:
+            job_locks.hold(self._keeper_fd, LockByte.JOB)
+
+    def release_data(self) -> None:
+        """Declare that the rest of this job cannot damage a restore."""
+        if self._keeper_fd is not None:
+            job_locks.release(self._keeper_fd, LockByte.JOB)
 
     @property
     def has_daemon(self) -> bool:
@@ -105,11 +103,7 @@ class JobPermit:
         return self._holder(LockByte.BOUND) is not None
 
     def _holder(self, byte: int) -> int | None:
-        if self._keeper_fd is None:
-            return None
-        wanted = _FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, byte, 1, 0)
-        kind, *_, pid = _FLOCK.unpack(fcntl.fcntl(self._keeper_fd, fcntl.F_GETLK, wanted))
-        return None if kind == fcntl.F_UNLCK else int(pid)
+        return None if self._keeper_fd is None else job_locks.holder(self._keeper_fd, byte)
 
     def _has_guardian(self) -> bool:
         if pid := os.environ.get("GUARDIAN_PID"):  # since 0.6.0; the lock may be a successor's
@@ -131,13 +125,13 @@ def _open(file: Path) -> int | None:
         return None
 
 
-_enforced: Final[ContextVar[Callable[[], None] | None]] = ContextVar("permit", default=None)
+_enforced: Final[ContextVar[tuple[Callable[[], None], ...]]] = ContextVar("permit", default=())
 
 
 @contextmanager
 def enforcing(check: Callable[[], None] | None) -> Iterator[None]:
-    """Make `require` call `check`. An operator's command, such as a clone, needs none."""
-    token = _enforced.set(check)
+    """Make `require` call `check` too, or with None nothing. An operator's command needs none."""
+    token = _enforced.set((*_enforced.get(), check) if check else ())
     try:
         yield
     finally:
@@ -146,5 +140,5 @@ def enforcing(check: Callable[[], None] | None) -> Iterator[None]:
 
 def require() -> None:
     """Raise JobCancelledError if the job must end."""
-    if (check := _enforced.get()) is not None:
+    for check in _enforced.get():
         check()

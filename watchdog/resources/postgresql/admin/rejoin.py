@@ -9,15 +9,18 @@ same database cluster, and to have all its tablespaces.
 If a job is interrupted, the next job finds enough on disk to finish or undo the interrupted step.
 At no moment can the server be started as a primary, or on half-written data.
 
-A job that loses its `permit` kills its copy, but finishes a rewind unless the data is replaced. A
-server may be used during a copy, so that replaces the data only if `pg_control` has not changed.
+A job that loses its `permit` kills its rewind or copy. A server may be used during a copy, so that
+replaces the data only if `pg_control` has not changed.
+
+An operator may have copied a backup over the half-written data that an earlier job has left, and
+nothing proves otherwise. So a re-clone sets such data aside instead of deleting it.
 """
 
 import json
 import os
 import signal
 from collections.abc import Iterator
-from contextlib import contextmanager, nullcontext, suppress
+from contextlib import nullcontext, suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -54,6 +57,7 @@ NEW: Final = ".quorumdog-new"
 OLD: Final = ".quorumdog-old"
 """Version 0.2.0 staged a clone beside the data directory, with these suffixes."""
 HALF_DONE: Final = "an earlier pg_rewind did not finish, so the data must be re-cloned"
+OVERWRITTEN: Final = "files were copied over an unfinished clone, so the data must be re-cloned"
 BY_HAND: Final = "run `quorumdog postgresql clone` on that node"
 ALL_WAL: Final = "1000GB"
 """The `wal_keep_size` during crash recovery: `pg_rewind` reads the WAL back to the last common
@@ -71,8 +75,11 @@ def beside(data: Path, suffix: str) -> Path:
     return data.with_name(data.name + suffix)
 
 
-def finish_interrupted(data: Path, state: AdoptionFile) -> None:
-    """Finish or undo an interrupted rewind or re-clone. Half-rewound data remains unstartable."""
+def finish_interrupted(data: Path, state: AdoptionFile, *, is_own: bool = False) -> None:
+    """Finish or undo an interrupted rewind or re-clone. Half-rewound data remains unstartable.
+
+    `is_own` means that this job began the rewind, so no operator has had the data since.
+    """
     commands.kill_orphans(data)
     if not data.exists():
         durable.rename(beside(data, OLD), data)
@@ -81,9 +88,15 @@ def finish_interrupted(data: Path, state: AdoptionFile) -> None:
     if clone.node_files_backup(data).exists():
         if markers.is_restored_backup(data):
             return
+        _restore_identity(data)
+        if not is_own and (state.changes.half_done or rewind_mark.is_replaced(data)):
+            kept_files.set_aside(data, [*filter(clone.is_node_file, files.entries(data))])
         lifecycle.mark_standby(data)
         clone.restore_node_files(data)
     rewind_mark.remove(data)
+    if clone.is_overwritten(data):
+        state.update(half_done=OVERWRITTEN)
+        clone.remove_journal(data)
     if clone.is_staged(data):
         clone.install(data, lambda: state.update(half_done=""))
     if not state.changes.half_done:
@@ -112,17 +125,21 @@ def _raw_control(data: Path) -> bytes | None:
     return None
 
 
-@contextmanager
-def _keeping_identity(data: Path) -> Iterator[None]:
-    """Keep the files that a re-clone needs: `pg_rewind` empties a file before it fetches it."""
-    saved = {file: file.read_bytes() for file in (data / CONTROL_FILE, data / "PG_VERSION")}
-    try:
-        yield
-    finally:
-        for file, content in saved.items():
-            if file.exists() and not file.stat().st_size and not rewind_mark.is_replaced(data):
-                file.write_bytes(content)  # in place, which keeps the mark
-                durable.sync(file)
+def _identity_files(data: Path) -> Iterator[tuple[Path, Path]]:
+    """Yield the files that a re-clone needs, each with the path of its copy during a rewind."""
+    for file in (data / CONTROL_FILE, data / "PG_VERSION"):
+        yield file, files.workspace(data) / f"saved-{file.name}"
+
+
+def _restore_identity(data: Path) -> None:
+    """`pg_rewind` empties a file before it fetches it."""
+    for file, saved in _identity_files(data):
+        if not saved.exists():
+            continue
+        if file.exists() and not file.stat().st_size and not rewind_mark.is_replaced(data):
+            file.write_bytes(saved.read_bytes())  # in place, which keeps the mark
+            durable.sync(file)
+        saved.unlink()
 
 
 class DataRebuild:
@@ -141,6 +158,7 @@ class DataRebuild:
         self._state = state
         self._allowed = allowed
         self._on_progress = on_progress
+        self._may_hold_restore = bool(state.changes.half_done)
 
     def run(self, cause: RebuildCause) -> None:
         """Stop the server, then rewind or re-clone its data. Raises AdminError, OSError."""
@@ -182,7 +200,7 @@ class DataRebuild:
 
     def _commit(self, backup: clone.BaseBackup, control: bytes | None) -> None:
         try:
-            backup.commit({}, {})
+            backup.commit({}, {}, keeps_old=self._may_hold_restore)
         except permit.JobCancelledError:
             if _raw_control(self._instance.data) == control:
                 finish_interrupted(self._instance.data, self._state)  # this allows starts again
@@ -240,7 +258,7 @@ class DataRebuild:
             return str(error)
         finally:
             self._require_same_data()
-            finish_interrupted(self._instance.data, self._state)
+            finish_interrupted(self._instance.data, self._state, is_own=True)
         return ""
 
     def _require_same_data(self) -> None:
@@ -280,16 +298,20 @@ class DataRebuild:
         permit.require()
         kept_files.before_rewind(instance, source, clone.unknown_directories(instance), fork)
         volumes.forget_tablespaces(instance.data)  # pg_rewind might delete a stamp first
+        for file, saved in _identity_files(instance.data):
+            durable.write(saved, file.read_bytes())
         permit.require()
+        self._require_same_data()
         self._state.update(half_done=HALF_DONE)
+        rewind_mark.add(instance.data, has_stamp=False)
         with (
             permit.enforcing(self._require_same_data),
             LocalWal(instance).preserving(fork),
-            _keeping_identity(instance.data),
         ):
             source.transfer("pg_rewind", *args)
             self._require_same_data()
         local_wal.forget_inherited_ready_files(instance.data)
+        rewind_mark.add(instance.data)
         self._state.update(half_done="")
         if not (instance.data / BACKUP_LABEL).exists():
             raise AdminError("pg_rewind found nothing to rewind")

@@ -4,6 +4,10 @@
 `pg_control`: PostgreSQL writes that file in place, whereas a restore replaces it or sets its mode.
 A file beside the data records that the mark was set, because versions up to 0.5.0 set none.
 
+`cp -r` keeps the mode, so that file also has a *stamp*: the modification time of `PG_VERSION`,
+which every backup contains and no server writes. `pg_rewind` does, so there is no stamp while it
+writes. Data that was left in that phase may be a restore, and is never deleted automatically.
+
 All functions can raise OSError.
 """
 
@@ -18,12 +22,20 @@ from watchdog.resources.postgresql.rules.control_data import CONTROL_FILE
 RECORD: Final = "rewind-marked"
 
 
-def add(data: Path) -> None:
+def stamp_of(data: Path) -> str:
+    try:
+        return str((data / "PG_VERSION").stat().st_mtime_ns)
+    except FileNotFoundError:
+        return "missing"
+
+
+def add(data: Path, *, has_stamp: bool = True) -> None:
     control = data / CONTROL_FILE
     control.chmod(control.stat().st_mode | stat.S_ISVTX)
     durable.sync(control)
+    durable.sync(data / "PG_VERSION")
     if _is_marked(data):  # a file system may ignore the bit
-        durable.write(files.workspace(data) / RECORD, "")
+        durable.write(files.workspace(data) / RECORD, stamp_of(data) if has_stamp else "")
 
 
 def remove(data: Path) -> None:
@@ -38,7 +50,12 @@ def remove(data: Path) -> None:
 def is_replaced(data: Path) -> bool:
     """The record is checked twice, because a rewind may begin or end during this call."""
     record = files.workspace(data) / RECORD
-    return record.exists() and not _is_marked(data) and record.exists()
+    try:
+        stamp = record.read_text(encoding="utf-8")
+        is_same = _is_marked(data) and stamp in ("", stamp_of(data))
+        return not is_same and record.read_text(encoding="utf-8") == stamp
+    except FileNotFoundError:
+        return False
 
 
 def _is_marked(data: Path) -> bool:

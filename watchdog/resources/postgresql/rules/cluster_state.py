@@ -34,6 +34,7 @@ class ClusterState:
         self.primary: str | None = None
         """The node whose running primary a quorum has confirmed; None during a failover."""
         self.is_paused = False
+        self.has_job: Callable[[], bool] = lambda: False
         self.restart_epoch = 0
         """The current coordinator term (epoch) while a cluster pause lets an operator restart the
         local primary as a primary; otherwise 0."""

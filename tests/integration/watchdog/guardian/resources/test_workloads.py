@@ -4,6 +4,8 @@ Requests that the keeper and the service runner send to the guardian.
 """
 
 import os
+import subprocess
+import sys
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -166,7 +168,7 @@ def test_the_exit_awaits_the_last_job_which_knows_the_guardian(running, tmp_path
     monkeypatch.delenv("NOTIFY_SOCKET", raising=False)
     server = SimpleNamespace(takes_over=True, data="/nonexistent", rejoin="copy")
     node = SimpleNamespace(
-        name="a", postgresql=server, peers=(), data_dir="", run_dir="", scheduling="none"
+        name="a", postgresql=server, peers=(), data_dir=tmp_path, run_dir="", scheduling="none"
     )
     log = SimpleNamespace(info=lambda *_, **__: None)
     launcher = workloads.AdminLauncher(SimpleNamespace(node=node), Reaper(), log, "test")
@@ -174,9 +176,43 @@ def test_the_exit_awaits_the_last_job_which_knows_the_guardian(running, tmp_path
         launcher.run(ServerWanted(1, running, ""), lambda _: None)
     extensions = []
     launcher.close(extensions.append)
-    assert extensions == [2 * workloads.CLOSE_NS]
+    assert extensions == [2 * workloads.CANCEL_NS + 4 * workloads.CLOSE_NS]
     earlier = f"{running} {os.getpid()}\n" * bool(running)
     assert (tmp_path / "jobs").read_text() == f"{earlier}adopt {os.getpid()}\n"
+
+
+CANCELLED_JOB = """
+import os, sys, time
+from watchdog.system.job_locks import LockByte, hold, holder
+locks = os.open(sys.argv[1], os.O_RDONLY | os.O_CREAT, 0o600)
+hold(locks, LockByte.JOB)
+print(flush=True)
+while holder(locks, LockByte.KEEPER) is None:
+    time.sleep(0.01)
+time.sleep(float(sys.argv[2]))
+print("cleaned up", flush=True)
+"""
+
+
+@pytest.mark.parametrize("hangs", [False, True])
+def test_the_exit_awaits_or_kills_even_the_job_of_an_earlier_guardian(hangs, tmp_path, monkeypatch):
+    monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "notify"))
+    monkeypatch.setattr(workloads, "SYSTEMD", str(tmp_path))
+    monkeypatch.setattr(workloads, "SYSTEMD_RUN", ("/bin/true",))
+    if hangs:
+        monkeypatch.setattr(workloads, "CANCEL_NS", 0)
+    server = SimpleNamespace(takes_over=True, data="/nonexistent", rejoin="copy")
+    node = SimpleNamespace(
+        name="a", postgresql=server, peers=(), data_dir=tmp_path, run_dir="", scheduling="none"
+    )
+    log = SimpleNamespace(info=lambda *_, **__: None)
+    launcher = workloads.AdminLauncher(SimpleNamespace(node=node), Reaper(), log, "test")
+    argv = [sys.executable, "-c", CANCELLED_JOB, tmp_path / workloads.KEEPER_STATE]
+    with subprocess.Popen([*argv, "60" if hangs else "0.1"], stdout=subprocess.PIPE) as job:
+        job.stdout.readline()
+        launcher.close(lambda _: None)
+        os.set_blocking(job.stdout.fileno(), hangs)
+        assert job.stdout.read() == (b"" if hangs else b"cleaned up\n")
 
 
 @pytest.mark.parametrize("job", workloads.ADMIN_COMMANDS)

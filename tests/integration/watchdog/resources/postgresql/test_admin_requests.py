@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from watchdog.child.packets import ServerWanted
-from watchdog.resources.postgresql.admin.permit import LockByte
 from watchdog.resources.postgresql.registration import REPORT, AdminRequests
+from watchdog.system.job_locks import LockByte
 
 
 class FakePermits(set):

@@ -62,6 +62,8 @@ class Discarded(NamedTuple):
     """An operator has given up the local data for that of the primary `source`."""
 
     source: PrimaryRecord
+    is_in_pause: bool = False
+    """It was decided during the present pause. A later pause voids it: a restore may follow."""
 
 
 class RestoreHold(NamedTuple):
@@ -76,6 +78,8 @@ class RestoreHold(NamedTuple):
 
     def after(self, event: Event, view: KeeperView) -> Self:
         hold = self._with_event(event, view)
+        if isinstance(hold.decision, Discarded) and not view.cluster.paused:
+            hold = hold._replace(decision=Discarded(hold.decision.source))
         return hold._replace(decision=None) if hold._is_decision_outdated(view) else hold
 
     def confirmed(self, view: KeeperView) -> Self:
@@ -97,7 +101,7 @@ class RestoreHold(NamedTuple):
             case Consent.KEEP_RESTORED if record := view.last_record:
                 return self._replace(decision=Declared(record))
             case Consent.DISCARD_RESTORED if record := view.last_record:
-                return self._replace(decision=Discarded(record))
+                return self._replace(decision=Discarded(record, view.cluster.paused))
             case ActionFailed(StartPrimary()) if self.is_declared:
                 return self._replace(decision=None)  # the others must not wait for this server
             case ActionDone(Rejoin()) if isinstance(self.decision, Discarded):
@@ -135,8 +139,9 @@ class RestoreHold(NamedTuple):
                 record = view.last_record or replaces
                 is_replaced = record != replaces and record.node != view.node
                 return is_replaced or (view.is_standby and not self.provenance.is_split)
-            case Discarded(source):
-                return view.last_record != source or not self.is_held(view)
+            case Discarded(source, is_in_pause):
+                is_newly_paused = view.cluster.paused and not is_in_pause
+                return is_newly_paused or view.last_record != source or not self.is_held(view)
         return False
 
     # --- queries

@@ -308,6 +308,13 @@ def test_discarded_data_is_overwritten_only_from_a_running_primary():
     assert due(vary(discarded, a={"answered": None})) is None
 
 
+def test_the_consent_to_discard_does_not_extend_to_a_restore_in_a_later_pause():
+    paused = polled(after(vary(HELD, paused=True), Consent.DISCARD_RESTORED))
+    resumed = polled(vary(paused, paused=False))
+    assert due(paused) == due(resumed) == Rejoin("a")
+    assert due(polled(vary(resumed, paused=True))) is None
+
+
 def test_only_the_rejoin_that_the_operator_asked_for_ends_the_hold():
     done = events.ActionDone(Rejoin("a"))
     assert after(HELD, done).is_held
