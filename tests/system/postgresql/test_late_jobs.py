@@ -141,11 +141,11 @@ def test_a_cancelled_job_leaves_a_standby_running(make_servers):
     assert postmaster.find(servers.data("a")).pid == server.pid
 
 
-def cold_backup(servers):
-    """Return a function that copies the present data of `a` over its files, keeping their modes."""
+def cold_backup(servers, how="-r"):
+    """Return a function that copies the present data of `a` over its files."""
     data = servers.data("a")
     run_as_owner("cp", "-a", str(data), f"{data}.cold")
-    return lambda: run_as_owner("cp", "-r", f"{data}.cold/.", str(data))
+    return lambda: run_as_owner("cp", how, f"{data}.cold/.", str(data))
 
 
 def expect_clone_that_keeps_the_backup(servers):
@@ -185,10 +185,32 @@ def test_a_rewind_ends_with_its_job_and_a_backup_copied_over_it_is_kept(is_crash
     assert any(data.rglob("dump.sql"))
 
 
-def test_a_backup_copied_over_an_interrupted_swap_is_kept(make_servers):
+def test_a_rewind_outlasts_its_keeper_and_fetches_no_data_that_was_set_aside(make_servers):
+    servers = make_servers("", "-k")
+    diverged(servers)
+    data = servers.data("a")
+    run_as_owner("mkdir", "-p", str(servers.data("b") / clone.SET_ASIDE))
+    begun, gate = data.with_name("begun"), data.with_name("gate")
+    stall = f"os.system('touch {begun}; timeout 60 flock {gate} true')"
+    prelude = AFTER.format("local_wal.LocalWal.preserving", stall)
+    run_as_owner("touch", str(gate))
+    with ThreadPoolExecutor() as pool, gate.open() as closed, keeper(servers):
+        fcntl.flock(closed, fcntl.LOCK_EX)
+        job = pool.submit(servers.work, "rejoin", "a", "b", "rewind", prelude)
+        wait("the rewind", begun.exists)
+    assert "cancelled" in job.result()
+    assert postmaster.find(data) is None
+    with guardian(servers):
+        assert servers.work("rejoin", "a", "b", "rewind") == ""
+    servers.wait("a", ROWS, "1 3")
+    assert not (data / clone.SET_ASIDE).exists()
+
+
+@pytest.mark.parametrize("how", ["-r", "-a"])
+def test_a_backup_copied_over_an_interrupted_swap_is_kept(how, make_servers):
     servers = make_servers()
     diverged(servers)
-    restore = cold_backup(servers)
+    restore = cold_backup(servers, how)
     crash = CRASH.format("durable.rename", "str(args[1]).endswith('old/base')")
     assert servers.work("rejoin", "a", "b", prelude=crash) == KILLED
     restore()

@@ -105,6 +105,15 @@ def test_a_standby_that_ran_without_its_volume_is_cloned_once_that_is_back(
     assert "not the volume that was last used" in servers.work("start", "b", "a")
 
 
+def test_a_half_rewound_tablespace_is_set_aside_on_its_volume(servers, volume):
+    table = servers.ask("a", "select pg_relation_filepath('rows')").split("/", 2)[2]
+    (servers.folder / "guardian.b").write_text('{"half_done": "planted"}')
+    start_and_stop(servers)
+    assert servers.work("start", "b", "a", "off") == ""
+    servers.wait("b", COUNT, "1000")
+    assert len([*volume.place.glob(f"*kept-files/*/{table}")]) == 1
+
+
 def test_a_standby_that_lost_rows_before_its_first_stamp_needs_the_clone_command(servers, volume):
     run_without(servers, volume)
     assert "has run without" in servers.work("start", "b", "a")

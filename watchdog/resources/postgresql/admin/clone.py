@@ -286,6 +286,8 @@ OLD: Final = f"{STAGE}/old"
 FAILED: Final = f"{STAGE}/failed"
 """The directory to which an earlier, failed copy is moved when a new copy replaces it. Moving it to
 OLD would overwrite the node's original data."""
+SET_ASIDE: Final = f"{files.KEPT_ON_VOLUME}/pgsql_tmp.data"
+"""A peer's `pg_rewind` must not fetch this. It skips the prefix only below the top level."""
 JOURNAL: Final = f"{STAGE}/renames"
 STAMP: Final = f"{STAGE}/stamp"
 """The `rewind_mark.stamp_of` the data that the journal applies to."""
@@ -499,7 +501,7 @@ class BaseBackup:
                 skipped.add(path.name)
         old = FAILED if _has_old_data(data) else OLD
         if keeps_old:
-            old = f"{files.KEPT_ON_VOLUME}/{time.strftime('%Y%m%d-%H%M%S')}-{os.urandom(4).hex()}"
+            old = f"{SET_ASIDE}-{time.strftime('%Y%m%d-%H%M%S')}-{os.urandom(4).hex()}"
         linked = {path.resolve() for path in tablespace_links(data).values()} - self._shared
         renames = []
         for volume in _volumes(data):
@@ -517,7 +519,7 @@ class BaseBackup:
         kept_files.before_swap(self._instance, data / NEW, replaced, self._lacking)
         rows = [(path, content, modes.get(path, ANY_MODE)) for path, content in writes.items()]
         durable.write(data / WRITES, json.dumps(rows, default=str), 0o600)
-        durable.write(data / STAMP, rewind_mark.stamp_of(data))
+        durable.write(data / STAMP, rewind_mark.renew_stamp(data))
         permit.require()
         durable.write(data / JOURNAL, json.dumps(renames, default=str))
 

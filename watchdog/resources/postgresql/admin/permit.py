@@ -30,6 +30,8 @@ GUARDIAN_LOCK: Final = "guardian.lock"
 CANCELLED: Final = (
     "the job was cancelled, because the daemon has exited, is paused or has lost its lease"
 )
+GRACE_MS: Final = 30_000
+"""How long a `finishing` step may outlast its keeper. An exiting guardian waits longer."""
 
 
 class JobCancelledError(Exception):
@@ -65,6 +67,7 @@ class JobPermit:
         self._keeper_fd = _open(data_dir / KEEPER_STATE)
         self._keeper_pid = self._holder(LockByte.KEEPER)
         self._is_valid = True
+        self._grace_end_ms: int | None = None
         if self._keeper_fd is not None:
             job_locks.hold(self._keeper_fd, LockByte.JOB)
 
@@ -89,8 +92,15 @@ class JobPermit:
         return self._is_valid
 
     def require(self) -> None:
-        if not self.is_valid():
+        if not (self.is_valid() or (_is_finishing.get() and self._has_grace())):
             raise JobCancelledError(CANCELLED)
+
+    def _has_grace(self) -> bool:
+        """The keeper has exited, under a guardian whose own exit waits for this job."""
+        self._grace_end_ms = self._grace_end_ms or clock.now_ms() + GRACE_MS
+        is_awaited = "GUARDIAN_PID" in os.environ and self._has_guardian()
+        is_orphan = self._holder(LockByte.KEEPER) != self._keeper_pid
+        return is_awaited and is_orphan and clock.now_ms() < self._grace_end_ms
 
     def require_for_primary(self, data: Path) -> None:
         """A frozen keeper keeps its locks, so an unbound primary also needs its heartbeat."""
@@ -126,6 +136,17 @@ def _open(file: Path) -> int | None:
 
 
 _enforced: Final[ContextVar[tuple[Callable[[], None], ...]]] = ContextVar("permit", default=())
+_is_finishing: Final = ContextVar("finishing", default=False)
+
+
+@contextmanager
+def finishing() -> Iterator[None]:
+    """Mark a step whose interruption forces a re-clone, which a mere restart should not cause."""
+    token = _is_finishing.set(True)
+    try:
+        yield
+    finally:
+        _is_finishing.reset(token)
 
 
 @contextmanager

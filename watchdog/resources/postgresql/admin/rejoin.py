@@ -305,6 +305,7 @@ class DataRebuild:
         self._state.update(half_done=HALF_DONE)
         rewind_mark.add(instance.data, has_stamp=False)
         with (
+            permit.finishing(),
             permit.enforcing(self._require_same_data),
             LocalWal(instance).preserving(fork),
         ):

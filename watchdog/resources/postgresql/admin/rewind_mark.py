@@ -11,7 +11,9 @@ writes. Data that was left in that phase may be a restore, and is never deleted 
 All functions can raise OSError.
 """
 
+import os
 import stat
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -27,6 +29,14 @@ def stamp_of(data: Path) -> str:
         return str((data / "PG_VERSION").stat().st_mtime_ns)
     except FileNotFoundError:
         return "missing"
+
+
+def renew_stamp(data: Path) -> str:
+    """Return a stamp that no backup has, not even one that is restored with its timestamps."""
+    with suppress(FileNotFoundError):
+        os.utime(data / "PG_VERSION")
+        durable.sync(data / "PG_VERSION")
+    return stamp_of(data)
 
 
 def add(data: Path, *, has_stamp: bool = True) -> None:
