@@ -7,7 +7,7 @@ import zlib
 from pathlib import Path
 from typing import Final
 
-from watchdog.resources.postgresql import files, postmaster
+from watchdog.resources.postgresql import files, next_start, postmaster
 from watchdog.resources.postgresql.monitor import in_thread
 from watchdog.resources.postgresql.rules import drift
 from watchdog.resources.postgresql.rules.control_data import LIMITS
@@ -16,18 +16,13 @@ from watchdog.resources.postgresql.tasks import drift_probe
 
 LIMIT_S: Final = 5.0
 PENDING_SIZE_MAX: Final = 120
-STATIC_SETTINGS: Final = """
-SELECT name, s.setting, CASE WHEN source IN ('default', 'configuration file')
-                             THEN coalesce(f.setting, boot_val) ELSE s.setting END
-FROM pg_settings s LEFT JOIN (
-  SELECT DISTINCT ON (1) lower(name) AS name, setting FROM pg_file_settings ORDER BY 1, seqno DESC
-) f USING (name)
-WHERE context = 'postmaster' AND (f.setting IS NOT NULL OR name LIKE 'max%') AND name NOT LIKE '%.%'
+STATIC_SETTINGS: Final = f"""
+SELECT {next_start.COLUMNS} FROM pg_settings
+WHERE context = 'postmaster' AND name NOT LIKE '%.%'
   AND name !~ '^(cluster_name|listen_addresses|recovery_.*|.*_file|.*_director(y|ies))$'
 ORDER BY name COLLATE "C"
-"""
-"""SQL: the present and the next values of the settings that need a restart, except those that
-normally differ between nodes."""
+"""  # noqa: S608 constants only
+"""SQL: the settings that need a restart, except those that normally differ between nodes."""
 POSITION: Final = """
 SELECT pg_is_in_recovery(), CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn()
                                  ELSE pg_current_wal_flush_lsn() END - '0/0'
@@ -47,8 +42,11 @@ async def survey(data: Path, user: str) -> dict[str, object]:
 async def _read(session: PgSession, data: Path, pid: int) -> dict[str, object]:
     await session.ask(drift_probe.PREPARE)
     _, flagged = await drift_probe.read_settings(session)
-    rows = await session.rows(STATIC_SETTINGS)
-    running, coming = ({row[0]: row[column] for row in rows} for column in (1, 2))
+    in_files = {row[0]: row[1] for row in await session.rows(drift_probe.IN_FILES)}
+    static = await session.rows(STATIC_SETTINGS)
+    rows = [row for row in static if row[0] in in_files or row[0].startswith("max")]
+    running = {row[0]: row[1] for row in rows}
+    coming = await next_start.values(session, rows, in_files)
     in_recovery, position = await session.ask(POSITION)
     pending = drift.awaiting_restart(flagged, is_primary=in_recovery == "f") - {*LIMITS}
     control = await in_thread(files.control_of, data)

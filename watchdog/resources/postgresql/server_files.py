@@ -10,6 +10,7 @@ from typing import Final, NamedTuple
 
 from watchdog.conditions import postgresql_latent as latent
 from watchdog.conditions.model import Report
+from watchdog.resources.postgresql import next_start
 from watchdog.resources.postgresql.rules import forecast, requirements
 from watchdog.resources.postgresql.rules.conninfo import literal
 from watchdog.resources.postgresql.session import PgRefusedError, PgSession
@@ -34,8 +35,7 @@ NAMES: Final = (
 )
 IN_FILES: Final = "SELECT lower(name), setting, error FROM pg_file_settings ORDER BY seqno"
 SETTINGS: Final = f"""
-SELECT name, setting, boot_val, source IN ('default', 'configuration file') FROM pg_settings
-WHERE name = ANY ('{{{",".join(NAMES)}}}')
+SELECT {next_start.COLUMNS} FROM pg_settings WHERE name = ANY ('{{{",".join(NAMES)}}}')
 """  # noqa: S608 constants only
 SETTING_ERROR: Final = """
 SELECT concat_ws(': ', name, error) FROM pg_file_settings f
@@ -76,8 +76,6 @@ LIBDIR: Final = "SELECT setting FROM pg_config() WHERE name = 'PKGLIBDIR'"
 FILE_STATE: Final = """
 SELECT size, change FROM pg_stat_file({0}) WHERE NOT isdir AND pg_read_binary_file({0}, 0, 0) = ''
 """
-FILE_ERRORS: Final = ("58P01", "42501", "42809")
-"""The SQLSTATEs of a file that is missing, forbidden or of the wrong type."""
 PROGRAM_FAILED: Final = "38000"
 
 
@@ -94,10 +92,7 @@ async def read_configuration(session: PgSession) -> Configuration:
     rows, known = await session.rows(IN_FILES), await session.rows(SETTINGS)
     in_files = {name: value for name, value, _ in rows}
     running = {row[0]: row[1] for row in known}
-    coming = {
-        name: in_files.get(name, default) if follows_files == "t" else value
-        for name, value, default, follows_files in known
-    }
+    coming = await next_start.values(session, known, in_files)
     errors = await session.rows(SETTING_ERROR) if any(row[2] for row in rows) else []
     found = [latent.CONFIGURATION_INVALID.report(error=error) for (error,) in errors]
     if not found:  # after a syntax error, some settings are unknown
@@ -131,7 +126,7 @@ async def _read(session: PgSession, query: str) -> tuple[list[tuple[str, ...]], 
     try:
         return await session.rows(query), ""
     except PgRefusedError as refused:
-        if refused.code not in FILE_ERRORS:
+        if refused.code not in next_start.FILE_ERRORS:
             raise
         return [], str(refused)
 

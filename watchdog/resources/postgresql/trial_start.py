@@ -16,6 +16,7 @@ import shutil
 import subprocess
 from collections.abc import Collection, Mapping
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final
@@ -68,12 +69,13 @@ def problems(
             os.write(descriptor, content)
             copies[descriptor] = coming[name]
             values.append(f"{name}=/proc/self/fd/{descriptor}")
+        run = partial(_run, data, server, data / coming["config_file"], copies, *values)
         libraries = ",".join(filter(str.strip, (coming[PRELOAD], RECEIVER)))
-        output, error = _run(data, server, copies, *values, f"{PRELOAD}={libraries}")
+        output, error = run(f"{PRELOAD}={libraries}")
         if error and not _unloadable.search(error):
             # An extension may miss its files in the scratch directory, or a read was torn.
             with_libraries = error
-            output, error = _run(data, server, copies, *values, f"{PRELOAD}={RECEIVER}")
+            output, error = run(f"{PRELOAD}={RECEIVER}")
             if not error and coming[PRELOAD] != config.running[PRELOAD]:
                 raise OSError(with_libraries)  # no real start has loaded this list either
     for descriptor, path in copies.items():
@@ -97,28 +99,21 @@ def _may_overcommit(coming: Mapping[str, str]) -> bool:
 
 
 def _run(
-    data: Path, server: Postmaster, descriptors: Collection[int], *overrides: str
+    data: Path, server: Postmaster, config: Path, descriptors: Collection[int], *overrides: str
 ) -> tuple[str, str]:
     """Return the program's output, and its error message if it has failed."""
     uid = os.geteuid() or data.stat().st_uid
     started, credentials = postmaster.last_start(data, uid), files.credentials(uid)
     program = postmaster.bin_directory(str(server.version), *started[:1]) / "postgres"
     name = "shared_memory_size" if server.version >= COMPUTES_SINCE else "port"
+    kept = settings.next_options(started[1:], os.fsdecode(config.read_bytes()))
     with TemporaryDirectory(prefix="quorumdog-trial-") as scratch:
         _fill(Path(scratch), data, uid)
         values = f"data_directory={scratch}", "fsync=off", *overrides
         options = (f"--{one}" for one in (*values, *PLAIN_MESSAGES))
         try:
             done = subprocess.run(
-                [
-                    program,
-                    "-C",
-                    name,
-                    "-D",
-                    scratch,
-                    *settings.options_of(started[1:]).others,
-                    *options,
-                ],
+                [program, "-C", name, "-D", scratch, *kept, *options],
                 stdin=subprocess.DEVNULL,
                 capture_output=True,
                 errors="replace",

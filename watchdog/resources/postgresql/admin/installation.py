@@ -164,7 +164,6 @@ def _store(descriptor: int, values: dict[str, Any]) -> None:
 
 DEBIAN: Final = Path("/etc/postgresql")
 CONFIGURATION: Final = "postgresql.conf"
-PATRONI_HEADER: Final = "# It will be overwritten by Patroni!"
 QUERY_S: Final = 10.0
 
 
@@ -274,13 +273,9 @@ def find(data: Path, owner: DataOwner, adopted: LastStart) -> Installation:
         data / options.directory / CONFIGURATION,
     )
     config = next((file for file in candidates if file.is_file()), data / CONFIGURATION)
-    if options.others and PATRONI_HEADER in (text := durable.read(config)):
-        # Patroni repeats settings of this file as options, which would override every later change.
-        options = settings.options_of(args[1:], settings.read(text))
+    kept = options.others and settings.next_options(options.others, durable.read(config))
     programs = postmaster.bin_directory(version, *args[:1])
-    return Installation(
-        data, owner, version, programs, config, cluster, options.others, adopted.environment
-    )
+    return Installation(data, owner, version, programs, config, cluster, kept, adopted.environment)
 
 
 def debian_cluster(data: Path, version: str) -> str:

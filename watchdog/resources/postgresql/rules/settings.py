@@ -130,6 +130,7 @@ def with_override(auto_conf: str, running: str, override: str | None) -> str:
 # --- the command line in postmaster.opts
 
 POSTMASTER_FLAGS: Final = "B:bc:D:d:EeFf:h:ijk:lN:nOo:Pp:r:S:sTt:W:"
+PATRONI_HEADER: Final = "# It will be overwritten by Patroni!"
 
 
 class StartOptions(NamedTuple):
@@ -168,6 +169,15 @@ def options_of(arguments: Sequence[str], without: Collection[str] = ()) -> Start
     config_file = last.pop("config_file", ("",))[-1].partition("=")[2]
     others = tuple(arg for option in last.values() for arg in option)
     return StartOptions(directory, config_file, others)
+
+
+def next_options(arguments: Sequence[str], config: str) -> tuple[str, ...]:
+    """Return the `others` of the last start's `arguments` that the next start repeats.
+
+    `config` is the text of postgresql.conf. Patroni also passes settings of that file as options,
+    which would override every later change.
+    """
+    return options_of(arguments, read(config) if PATRONI_HEADER in config else ()).others
 
 
 # --- quorumdog's own sessions

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Final
 
 from watchdog.conditions.model import Report
-from watchdog.resources.postgresql import postmaster, untested
+from watchdog.resources.postgresql import next_start, postmaster, untested
 from watchdog.resources.postgresql.monitor import in_thread
 from watchdog.resources.postgresql.postmaster import Postmaster
 from watchdog.resources.postgresql.rules import conninfo, drift, requirements, streaming
@@ -183,13 +183,13 @@ async def read_settings(session: PgSession) -> tuple[dict[str, str], list[str]]:
     # This also sets pending_restart for changes that have not been reloaded.
     in_files = {row[0]: row[1] for row in await session.rows(IN_FILES)}
     values = {name: SET for name in in_files if "." in name}
-    pending = []
+    flagged = {}
     for row in await session.rows(SETTINGS.format(_array(drift.COMPARED_SETTINGS))):
         name, value, default, kind, unit, context, source, is_pending = row
         # The flag outlives a change that was taken back, and ignores the command line's precedence.
         is_from_file = name in in_files or source == "configuration file"
-        if is_pending == "t" and is_from_file and source not in ("command line", "override"):
-            pending.append(name)
+        if is_pending == "t" and is_from_file and source != "override":
+            flagged[name] = source
         if source in SESSION_SOURCES:
             value = in_files.get(name, default)
         if name in drift.COMMANDS:
@@ -198,6 +198,8 @@ async def read_settings(session: PgSession) -> tuple[dict[str, str], list[str]]:
         elif name in drift.COMPARED_SETTINGS or (context == "user" and kind != "string"):
             values[name] = drift.normalized_value(value, kind, unit)
     compared = {name: value for name, value in values.items() if not name.startswith(UNCOMPARED)}
+    dropped = await next_start.dropped_options(session, flagged)
+    pending = [x for x, source in flagged.items() if source != "command line" or x in dropped]
     return compared, pending
 
 

@@ -1,0 +1,45 @@
+"""The predictions of a server's next start, compared with that start."""
+
+import asyncio
+
+import pytest
+
+from harness.postgresql import Instance
+from watchdog.resources.postgresql import restart_survey
+from watchdog.resources.postgresql.rules.cluster_state import ClusterState
+from watchdog.resources.postgresql.rules.settings import PATRONI_HEADER
+from watchdog.resources.postgresql.tasks.inspector import ServerInspector
+
+pytestmark = pytest.mark.postgresql_short
+
+
+def survey(server):
+    return asyncio.run(restart_survey.survey(server.data, "postgres"))
+
+
+def faults(server):
+    state = ClusterState()
+    inspector = ServerInspector(str(server.data), "postgres", "a", state, promotes=True)
+    assert asyncio.run(inspector.inspect()) == ""
+    return " ".join(one.cause for one in state.latent)
+
+
+def test_the_files_replace_the_options_of_patroni_but_not_those_of_an_operator(make_servers):
+    servers = make_servers()
+    servers.copy()
+    server = Instance(servers.data("b"))
+    server.stop()
+    server.start("-o", "--listen_addresses=127.0.0.3 --max_connections=20 --cluster_name=b -B 999")
+    server.configure("listen_addresses = '127.0.0.3, 127.0.0.4'\nmax_connections = 30\n")
+    kept = survey(server)
+    assert (kept["pending"], kept["configured"]) == ("", kept["running"])
+
+    server.configure(f"{PATRONI_HEADER}\nsuperuser_reserved_connections = 25\n")
+    before = survey(server)
+    assert before["pending"] == "listen_addresses, superuser_reserved_connections"
+    assert faults(server) == "", "25 is too many only with the old option"
+    server.stop()
+    assert servers.work("start", "b", "a") == ""
+    after = survey(server)
+    assert after["running"] == before["configured"] != before["running"]
+    assert (after["pending"], after["digest"]) == ("", before["digest"])
