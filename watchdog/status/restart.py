@@ -24,6 +24,11 @@ class ServerSurvey(TypedDict):
     has_old_programs: bool
     digest: int
     """Equal on servers whose files agree in the settings that need a restart."""
+    extensions: int
+    """The same for all settings of extensions; 0 from 0.5.0. Which of them need a restart is known
+    only once their library is loaded, and the value must not change with that."""
+    awaits_extension: bool
+    """A setting of an extension is pending, or the list of preloaded libraries."""
     running: list[int]
     configured: list[int]
     replayed: list[int]

@@ -43,3 +43,18 @@ def test_the_files_replace_the_options_of_patroni_but_not_those_of_an_operator(m
     after = survey(server)
     assert after["running"] == before["configured"] != before["running"]
     assert (after["pending"], after["digest"]) == ("", before["digest"])
+
+
+def test_a_setting_of_an_extension_counts_before_and_after_its_library_is_loaded(make_servers):
+    server = Instance(make_servers().data("a"))
+    server.configure("shared_preload_libraries = pg_stat_statements\n")
+    server.configure("pg_stat_statements.max = 200\n")
+    unloaded = survey(server)
+    server.stop()
+    server.start()
+    server.configure("quorumdog.node_specific = port\n")
+    loaded = survey(server)
+    server.configure("pg_stat_statements.max = 300\n")
+    changed = survey(server)
+    assert unloaded["extensions"] == loaded["extensions"] != changed["extensions"]
+    assert [x["awaits_extension"] for x in (unloaded, loaded, changed)] == [True, False, True]

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import re
 import textwrap
 import zlib
 from pathlib import Path
@@ -16,10 +17,12 @@ from watchdog.resources.postgresql.tasks import drift_probe
 
 LIMIT_S: Final = 5.0
 PENDING_SIZE_MAX: Final = 120
+OF_THE_NODE: Final = (
+    "^(cluster_name|listen_addresses|recovery_.*|.*_file|.*_director(y|ies)|quorumdog[.].*)$"
+)
 STATIC_SETTINGS: Final = f"""
 SELECT {next_start.COLUMNS} FROM pg_settings
-WHERE context = 'postmaster' AND name NOT LIKE '%.%'
-  AND name !~ '^(cluster_name|listen_addresses|recovery_.*|.*_file|.*_director(y|ies))$'
+WHERE context = 'postmaster' AND name NOT LIKE '%.%' AND name !~ '{OF_THE_NODE}'
 ORDER BY name COLLATE "C"
 """  # noqa: S608 constants only
 """SQL: the settings that need a restart, except those that normally differ between nodes."""
@@ -47,6 +50,7 @@ async def _read(session: PgSession, data: Path, pid: int) -> dict[str, object]:
     rows = [row for row in static if row[0] in in_files or row[0].startswith("max")]
     running = {row[0]: row[1] for row in rows}
     coming = await next_start.values(session, rows, in_files)
+    extensions = [x for x in in_files.items() if "." in x[0] and not re.match(OF_THE_NODE, x[0])]
     in_recovery, position = await session.ask(POSITION)
     pending = drift.awaiting_restart(flagged, is_primary=in_recovery == "f") - {*LIMITS}
     control = await in_thread(files.control_of, data)
@@ -55,6 +59,8 @@ async def _read(session: PgSession, data: Path, pid: int) -> dict[str, object]:
         "pending": textwrap.shorten(", ".join(sorted(pending)), PENDING_SIZE_MAX),
         "has_old_programs": await in_thread(has_replaced_code, Path(f"/proc/{pid}/maps")),
         "digest": zlib.crc32(repr(coming).encode()),
+        "extensions": zlib.crc32(repr(sorted(extensions)).encode()),
+        "awaits_extension": any("." in x or x == "shared_preload_libraries" for x in pending),
         "running": [int(running[name]) for name in LIMITS],
         # An invalid value is left to the start test, which names it.
         "configured": [int(coming[x] if coming[x].isdecimal() else running[x]) for x in LIMITS],

@@ -130,6 +130,8 @@ def _primary_steps(servers: Servers) -> Iterator[Step]:
 
 def _has_settings_of(standby: ServerSurvey, primary: ServerSurvey) -> bool:
     """Return whether a switchover would give clients the settings that the primary awaits."""
+    if primary["awaits_extension"] and standby["extensions"] != primary["extensions"]:
+        return False
     has_pending = not primary["pending"] or standby["digest"] == primary["digest"]
     return has_pending and standby["configured"] == primary["configured"]
 

@@ -12,6 +12,7 @@ OLD, RAISED, LOWERED, BOTH = [100, 8], [200, 8], [50, 8], [50, 16]
 
 def survey(configured=OLD, **changes):
     limits = {"running": OLD, "replayed": OLD, "configured": configured}
+    limits |= {"extensions": 1, "awaits_extension": False}
     return limits | {"pending": "", "has_old_programs": False, "digest": 1, "position": 9} | changes
 
 
@@ -88,3 +89,13 @@ def test_a_standby_has_caught_up_once_it_has_the_wal_and_the_limits_of_the_prima
     assert rolling_restart.has_caught_up(cluster(survey()), "b", 9)
     assert not rolling_restart.has_caught_up(cluster(survey()), "b", 10)
     assert not rolling_restart.has_caught_up(cluster(survey(running=LOWERED), survey()), "b", 9)
+
+
+def test_the_settings_of_extensions_must_agree_only_if_one_is_pending():
+    own, other = (
+        survey(pending="pg_stat_statements.max", awaits_extension=True),
+        survey(extensions=2),
+    )
+    assert outline(cluster(own, other)) == [InPlace.OTHER_SETTINGS]
+    assert outline(cluster(own, other, survey())) == ["to c"]
+    assert outline(cluster(survey(pending="shared_buffers"), other)) == ["to b"]
