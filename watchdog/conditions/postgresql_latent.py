@@ -54,7 +54,7 @@ PRELOAD_MISSING: Final = CONFIGURATION_INVALID.variant(
     cause=f"{_NO_RESTART}{{library}} in shared_preload_libraries is not installed",
     remedy="install it, or remove it from the setting",
 )
-TLS_FILE_UNREADABLE: Final = CONFIGURATION_INVALID.variant(
+FILE_UNREADABLE: Final = CONFIGURATION_INVALID.variant(
     cause=f"{_NO_RESTART}{{setting}} {{path}} cannot be read",
     remedy="restore the file, and let the owner of the data directory read it",
 )
@@ -87,6 +87,14 @@ HUGE_PAGES_LACKING: Final = CONFIGURATION_INVALID.variant(
 DIRECTORY_UNWRITABLE: Final = CONFIGURATION_INVALID.variant(
     cause=f"{_NO_RESTART}{{path}} in {{setting}} is missing or not writable",
     remedy="create it, and let the server's user write to it",
+)
+ADDRESSES_FOREIGN: Final = CONFIGURATION_INVALID.variant(
+    cause=f"{_NO_RESTART}its machine has no address in listen_addresses = '{{value}}'",
+    remedy="set listen_addresses = '*' there, or list an address of that machine",
+)
+SOCKET_GROUP_UNKNOWN: Final = CONFIGURATION_INVALID.variant(
+    cause=f"{_NO_RESTART}the group {{value}} in unix_socket_group does not exist",
+    remedy="correct the setting, or create that group with the server's user as a member",
 )
 SUBDIRECTORY_MISSING: Final = CONFIGURATION_INVALID.variant(
     cause=f"{_NO_RESTART}{{data}} lacks {{directories:and}}",

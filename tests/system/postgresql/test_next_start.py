@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from harness.postgresql import Instance
+from watchdog.cli.demo.lab import LabError
 from watchdog.resources.postgresql import restart_survey
 from watchdog.resources.postgresql.rules.cluster_state import ClusterState
 from watchdog.resources.postgresql.rules.settings import PATRONI_HEADER
@@ -58,3 +59,34 @@ def test_a_setting_of_an_extension_counts_before_and_after_its_library_is_loaded
     changed = survey(server)
     assert unloaded["extensions"] == loaded["extensions"] != changed["extensions"]
     assert [x["awaits_extension"] for x in (unloaded, loaded, changed)] == [True, False, True]
+
+
+def test_sockets_and_files_are_reported_only_if_the_start_fails(make_servers):
+    server = Instance(make_servers("logging_collector = on\nlog_directory = logs").data("a"))
+    server.configure("local all all trust\n", "other.conf")
+    for name, bad, good in (
+        ("listen_addresses", "192.0.2.1", "192.0.2.1, 127.0.0.2"),
+        ("hba_file", "/absent/pg_hba.conf", server.data / "other.conf"),
+        ("unix_socket_group", "absent", "postgres"),
+        ("log_filename", "absent/server.log", "../server.log"),
+    ):
+        server.configure(f"{name} = '{good}'\n")
+        assert faults(server) == ""
+        server.configure(f"{name} = '{bad}'\n")
+        assert name in faults(server)
+        server.stop()
+        with pytest.raises(LabError):
+            server.start()
+        server.configure(f"{name} = '{good}'\n")
+        server.start()
+
+    server.stop()
+    server.configure("hba_file = '/absent'\n")
+    option = f"--hba_file={server.data}/other.conf"
+    server.start("-o", option)
+    server.configure(
+        "listen_addresses = ''\nlogging_collector = off\nlog_filename = 'absent/server.log'\n"
+    )
+    assert faults(server) == ""
+    server.stop()
+    server.start("-o", option)

@@ -40,6 +40,11 @@ async def dropped_options(session: PgSession, sources: Mapping[str, str]) -> set
     return {name for name in names if _sets(last, name) and not _sets(coming, name)}
 
 
+async def has_option(session: PgSession, name: str) -> bool:
+    """Return whether the next command line overrides the setting `name` in the files."""
+    return _sets((await _command_lines(session))[1], name)
+
+
 async def _command_lines(session: PgSession) -> tuple[Sequence[str], Sequence[str]]:
     """Return the arguments of the last start, and those of the next."""
     last = settings.split_command_line(await _text(session, literal(LAST_START)))[1:]

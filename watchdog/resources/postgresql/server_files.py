@@ -25,6 +25,10 @@ NAMES: Final = (
     "dynamic_library_path",
     "logging_collector",
     "log_directory",
+    "log_filename",
+    "hba_file",
+    "listen_addresses",
+    "unix_socket_group",
     "unix_socket_directories",
     "archive_mode",
     "archive_command",
@@ -83,6 +87,7 @@ class Configuration(NamedTuple):
     running: Mapping[str, str]
     coming: Mapping[str, str]
     """The values that the next start would use."""
+    in_files: Mapping[str, str]
     problems: list[Report]
     fingerprint: int
     """It changes with any setting in the files, and with the libraries and TLS files."""
@@ -102,7 +107,7 @@ async def read_configuration(session: PgSession) -> Configuration:
             states = [row for path in paths for row in await _file_state(session, path)]
             rows += states
             found += [] if states else [problem]
-    return Configuration(running, coming, found, hash(tuple(rows)))
+    return Configuration(running, coming, in_files, found, hash(tuple(rows)))
 
 
 async def _needed_files(
@@ -114,7 +119,7 @@ async def _needed_files(
         for name, paths in requirements.preloaded_libraries(coming, libdir or "").items():
             yield paths, latent.PRELOAD_MISSING.report(library=name)
     for name, path in requirements.tls_files(coming).items():
-        yield [path], latent.TLS_FILE_UNREADABLE.report(setting=name, path=path)
+        yield [path], latent.FILE_UNREADABLE.report(setting=name, path=path)
 
 
 async def _file_state(session: PgSession, path: str) -> list[tuple[str, ...]]:
@@ -181,7 +186,7 @@ async def _predates(session: PgSession, path: str, modified_at: str, at: str) ->
 
 async def _does_not_match(session: PgSession, path: str, expression: str) -> bool:
     found = f"PATH=$PATH:/usr/bin:/bin find -L {shlex.quote(path)} {expression} 2>/dev/null"
-    return await _succeeds(session, f'test -z "$({found})"')
+    return await succeeds(session, f'test -z "$({found})"')
 
 
 async def contents(session: PgSession, path: str) -> bytes:
@@ -195,15 +200,16 @@ async def is_private(session: PgSession, key: str) -> bool:
 
 
 async def can_write(session: PgSession, directory: str) -> bool:
-    return await _succeeds(session, f"test -w {shlex.quote(directory)}/.")
+    return await succeeds(session, f"test -w {shlex.quote(directory)}/.")
 
 
 async def can_execute(session: PgSession, program: str) -> bool:
     test = "test -x" if "/" in program else "command -v"
-    return await _succeeds(session, f"{test} {shlex.quote(program)}")
+    return await succeeds(session, f"{test} {shlex.quote(program)}")
 
 
-async def _succeeds(session: PgSession, test: str) -> bool:
+async def succeeds(session: PgSession, test: str) -> bool:
+    """Let the server run a shell command in its data directory."""
     program = literal(f"{test} >/dev/null 2>&1")
     try:
         await session.ask(f"COPY (SELECT 1 WHERE false) TO PROGRAM {program}")

@@ -21,7 +21,14 @@ from typing import Any, Final, TypeVar
 
 from watchdog.conditions import postgresql_latent as latent
 from watchdog.conditions.model import Report
-from watchdog.resources.postgresql import files, postmaster, server_files, trial_start, volumes
+from watchdog.resources.postgresql import (
+    files,
+    late_start,
+    postmaster,
+    server_files,
+    trial_start,
+    volumes,
+)
 from watchdog.resources.postgresql.postmaster import Postmaster
 from watchdog.resources.postgresql.rules import drift, forecast, readiness, requirements
 from watchdog.resources.postgresql.rules.cluster_state import ClusterState
@@ -145,6 +152,9 @@ class ServerInspector:
             access = await self._access.problems(session, server.version)
             start = [*config.problems, *filter(drift.is_fault, access)]
             start += await self._directory_problems(session, server, config.coming)
+            if not start:  # after a syntax error, some settings are unknown
+                start += await self._listed(late_start.address_problems(server.pid, config.coming))
+                start += await late_start.file_problems(session, config)
             self._found["access"] = [one for one in access if one not in start] + [
                 latent.PASSWORD_EXPIRING.report(user=user, date=date)
                 for user, date in await session.rows(EXPIRING_ROLES)
