@@ -31,6 +31,7 @@ _HOSTS: Final = "set hosts.{peer} in [postgresql]"
 _CERTIFICATES: Final = "check the certificates in primary_conninfo on {observer}"
 _PASSWORD: Final = f"correct the user in primary_conninfo and the password in {{file}}, or {_HOSTS}"
 _NO_LOGIN_TO_PRIMARY: Final = "it cannot log in to the primary on {peer}: {error}"
+_SEE_LOG: Final = "see the server log on {peer}"
 _LIST: Final = "set synchronous_standby_names = 'ANY 1 ({members})' on the primary"
 _THIRD: Final = "add a third server, or clear synchronous_standby_names on the primary"
 _COMPARE: Final = (
@@ -220,6 +221,10 @@ REPLICATION_REFUSED: Final = Condition(
     traits=Trait.WINS_ANYWAY | Trait.CLOSED,
 )
 REFUSED_FOR_SENDERS: Final = REPLICATION_REFUSED.variant(remedy="raise max_wal_senders on {peer}")
+REFUSED_FOR_ROLE: Final = REPLICATION_REFUSED.variant(
+    remedy="give the user in primary_conninfo on {observer} the REPLICATION attribute"
+)
+REFUSED_UNEXPLAINED: Final = REPLICATION_REFUSED.variant(remedy=_SEE_LOG)
 REFUSED_WITHOUT_TLS: Final = REPLICATION_REFUSED.variant(remedy="set ssl = on on {peer}")
 REFUSED_FOR_CERTIFICATE: Final = REPLICATION_REFUSED.variant(
     remedy="renew the certificate of {peer}, or correct sslrootcert"
@@ -252,6 +257,10 @@ PRIMARY_PASSWORD_WRONG: Final = REPLICATION_LOGIN_FAILED.variant(
     remedy=f"{_PASSWORD}; after a change of password_file, run "
     "`quorumdog postgresql prepare --standby` there",
 )
+LOGIN_UNEXPLAINED: Final = REPLICATION_LOGIN_FAILED.variant(remedy=_SEE_LOG)
+PRIMARY_LOGIN_UNEXPLAINED: Final = REPLICATION_LOGIN_FAILED.variant(
+    cause=_NO_LOGIN_TO_PRIMARY, remedy=_SEE_LOG
+)
 PEERS_UNREACHABLE: Final = REPLICATION_LOGIN_FAILED.variant(
     cause="it cannot reach the servers on {peers}",
     remedy="allow these connections in the firewalls",
@@ -268,6 +277,7 @@ REWIND_LOGIN_FAILED: Final = Condition(
     cause="pg_rewind from {peer} would fail: {error}",
     remedy="let {user} log in to the database postgres (pg_hba.conf, password file)",
 )
+REWIND_UNEXPLAINED: Final = REWIND_LOGIN_FAILED.variant(remedy=_SEE_LOG)
 REWIND_NOT_GRANTED: Final = REWIND_LOGIN_FAILED.variant(
     cause="pg_rewind from {peer} would fail: user {user} may not read files",
     remedy="grant EXECUTE on pg_ls_dir, pg_stat_file and pg_read_binary_file to {user}",

@@ -50,6 +50,7 @@ class RemoteLogin:
         public["application_name"] = "quorumdog"
         public["options"] = f"{options.get('options', '')} {session_options(major)}".strip()
         public.pop("replication", None)
+        self.options = options
         self.user = options.get("user") or account.pw_name
         self.environment: dict[str, str] = {}
         if password := public.pop("password", ""):

@@ -371,48 +371,12 @@ def following(
     return pointed_at(local if is_there else using_free_slot(local, primary), route)
 
 
-# --- explaining a failed replication login
+# --- attributing a failed replication login
 
 REFUSED: Final = PostgresqlCode.REPLICATION_REFUSED
 UNREACHABLE: Final = PostgresqlCode.SERVER_UNREACHABLE
 """REFUSED and UNREACHABLE are the problem codes for a failed replication login whose cause is on
 the remote server."""
-NETWORK_ERRORS: Final = ("Connection refused", "No route to host", "timeout expired", "timed out")
-REFUSALS: Final = {
-    "pg_hba.conf": of_replication.REPLICATION_REFUSED,
-    "max_wal_senders": of_replication.REFUSED_FOR_SENDERS,
-    "server does not support SSL": of_replication.REFUSED_WITHOUT_TLS,
-    "certificate verify failed": of_replication.REFUSED_FOR_CERTIFICATE,
-    "match host name": of_replication.REFUSED_FOR_NAME,
-}
-"""The condition for each of these phrases in an error of libpq."""
-
-
-def login_problem(local: LocalState, node: str, error: str, *, is_primary: bool) -> Report:
-    """Describe the failed login to `node` as a problem of the server that has the fault."""
-    if why := next((one for one in NETWORK_ERRORS if one in error), ""):
-        return of_replication.SERVER_UNREACHABLE.report(
-            observer=local.node, peer=node, error=why.lower()
-        )
-    # After a wrong password, libpq tries again without TLS, for which there may be no rule.
-    for phrase, refusal in () if "password" in error else REFUSALS.items():
-        if phrase in error:
-            reason = error.rpartition("FATAL: ")[2]
-            return refusal.report(observer=local.node, peer=node, error=reason)
-    to_standby, to_primary = (
-        of_replication.REPLICATION_LOGIN_FAILED,
-        of_replication.PRIMARY_LOGIN_FAILED,
-    )
-    file = ""
-    if "certificate" in error:
-        to_standby = of_replication.LOGIN_CERTIFICATE_WRONG
-        to_primary = of_replication.PRIMARY_CERTIFICATE_WRONG
-    elif "password" in error or "FATAL" in error:
-        to_standby = of_replication.LOGIN_PASSWORD_WRONG
-        to_primary = of_replication.PRIMARY_PASSWORD_WRONG
-        file = conninfo.password_source(local.conninfo)
-    found = to_primary if is_primary else to_standby
-    return found.report(observer=local.node, peer=node, error=error, file=file)
 
 
 def attribute_login_problems(
@@ -433,8 +397,3 @@ def attribute_login_problems(
         return own, theirs
     own.append(of_replication.PEERS_UNREACHABLE.report(peers=silent))
     return own, {node: one for node, one in theirs.items() if node not in silent}
-
-
-def is_overloaded(error: str) -> bool:
-    """Return True if a login found no free connection, which says nothing about its privileges."""
-    return "connection slots" in error or "too many clients" in error

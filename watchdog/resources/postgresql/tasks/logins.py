@@ -16,6 +16,7 @@ import os
 import pwd
 import re
 import socket
+import sys
 from collections import Counter
 from collections.abc import AsyncIterator, Collection, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
@@ -28,14 +29,15 @@ from watchdog.conditions import postgresql_replication as of_replication
 from watchdog.conditions.model import Report
 from watchdog.conditions.postgresql_codes import PostgresqlCode
 from watchdog.guardian.network.addresses import AddressSocket
-from watchdog.resources.postgresql import postmaster
+from watchdog.resources.postgresql import login_states, postmaster
 from watchdog.resources.postgresql.monitor import in_thread
 from watchdog.resources.postgresql.postmaster import Postmaster
 from watchdog.resources.postgresql.remote_login import MAY_REWIND, RemoteLogin
 from watchdog.resources.postgresql.replication import Replication
-from watchdog.resources.postgresql.rules import conninfo, streaming, synchronous
+from watchdog.resources.postgresql.rules import conninfo, login_failure, streaming, synchronous
 from watchdog.resources.postgresql.rules.cloning import WILDCARDS
 from watchdog.resources.postgresql.rules.conninfo import ServerRoute
+from watchdog.resources.postgresql.rules.login_failure import LoginFailure
 from watchdog.resources.postgresql.rules.streaming import LocalState, MemberInfo
 from watchdog.resources.postgresql.session import PG_ERRORS, PgSession, alter_system, stored_values
 from watchdog.resources.postgresql.tasks.resting import rest
@@ -129,7 +131,18 @@ PATH: Final = "/usr/local/bin:/usr/bin:/bin"
 OUTPUT_MAX: Final = 300
 RESULT_MAX: Final = 1 << 20
 LIMIT_S: Final = 10.0
+NO_CONNECTION: Final = 2
+"""The exit status of `psql` after a failed login."""
 _preamble: Final = re.compile(r"psql: error: |connection to server at .*? failed: ")
+
+
+class LoginError(OSError):
+    """A failed login, with what is needed to repeat it."""
+
+    def __init__(self, text: str, login: RemoteLogin, target: str) -> None:
+        super().__init__(text)
+        # Not `login` itself: its file of secrets would last until the garbage collector runs.
+        self.options, self.target = login.options, target
 
 
 async def query_peer(server: Postmaster, login: RemoteLogin, target: str, statement: str) -> str:
@@ -138,8 +151,30 @@ async def query_peer(server: Postmaster, login: RemoteLogin, target: str, statem
     `target` is a connection string of `login`. `server` is the local postmaster, whose `psql` and
     credentials are used. Raises OSError.
     """
-    environment = {"PATH": PATH, "LC_ALL": "C", **_libpq_environment(server), **login.environment}
     argv = [str(_psql_of(server)), "-XAtqw", "-c", statement, "-d", target]
+    code, output, error = await _run_client(server, login, argv)
+    if code:
+        raise LoginError(error, login, target) if code == NO_CONNECTION else OSError(error)
+    return output
+
+
+async def diagnose(server: Postmaster, error: Exception) -> LoginFailure:
+    """Repeat a failed login to learn its SQLSTATEs, unless its cause is already known."""
+    failure = LoginFailure(str(error), lacks_address=isinstance(error, socket.gaierror))
+    if isinstance(error, LoginError) and not (failure.network_error or failure.lacks_password):
+        with contextlib.suppress(OSError):
+            programs = str(_psql_of(server).parent)
+            argv = [sys.executable, "-I", "-S", login_states.__file__, programs, error.target]
+            _, output, _ = await _run_client(server, RemoteLogin(error.options), argv)
+            return failure._replace(states=dict(x.partition(" ")[::2] for x in output.splitlines()))
+    return failure
+
+
+async def _run_client(
+    server: Postmaster, login: RemoteLogin, argv: list[str]
+) -> tuple[int, str, str]:
+    """Return the exit status, output and error message of a program that uses libpq."""
+    environment = {"PATH": PATH, "LC_ALL": "C", **_libpq_environment(server), **login.environment}
     cwd = f"/proc/{server.pid}/cwd"  # paths in primary_conninfo may be relative
     with os.fdopen(os.memfd_create("stderr"), "rb") as errors:
         start = partial(popen, argv, env=environment, cwd=cwd, stderr=errors)
@@ -152,9 +187,7 @@ async def query_peer(server: Postmaster, login: RemoteLogin, target: str, statem
         finally:
             child.release()
         text = " ".join(os.pread(errors.fileno(), RESULT_MAX, 0).decode(errors="replace").split())
-    if code:
-        raise OSError(_preamble.sub("", text)[:OUTPUT_MAX])
-    return child.output().strip()
+    return code, child.output().strip(), _preamble.sub("", text)[:OUTPUT_MAX]
 
 
 def _libpq_environment(server: Postmaster) -> dict[str, str]:
@@ -240,7 +273,10 @@ class RouteFinder:
             try:
                 names = await query_peer(server, login, login.replication, NAMES)
             except OSError as error:
-                failures.append(OSError(f"{route.host}: {error}"))
+                text, is_login = f"{route.host}: {error}", isinstance(error, LoginError)
+                failures.append(
+                    LoginError(text, login, login.replication) if is_login else OSError(text)
+                )
                 return None
             return VerifiedRoute(route, names)
 
@@ -258,7 +294,7 @@ class RouteFinder:
                     return found
                 if not streaming.depends_on_host(str(failures[-1])):
                     break
-        raise failures[0] if failures else OSError("its host does not resolve, or is a VIP")
+        raise failures[0] if failures else socket.gaierror("its host does not resolve, or is a VIP")
 
     async def _addresses(
         self, local: LocalState, node: str, info: MemberInfo, stored: ServerRoute
@@ -443,7 +479,8 @@ class LoginProbe:
             if is_primary and await self._drop_outdated_password(server, local, node):
                 return
             if info or is_primary:  # an older keeper does not publish whether its server runs
-                found(streaming.login_problem(local, node, str(error), is_primary=is_primary))
+                why = await diagnose(server, error)
+                found(login_failure.replication_problem(local, node, why, is_primary=is_primary))
             return
         try:
             await self._use(server, local, node, verified, direct)
@@ -574,9 +611,5 @@ async def _try_rewind(
         if await query_peer(server, login, login.database, MAY_REWIND) == "t":
             return None
     except OSError as error:
-        if streaming.is_overloaded(str(error)):
-            return None
-        return of_replication.REWIND_LOGIN_FAILED.report(
-            peer=node, user=login.user, error=str(error)
-        )
+        return login_failure.rewind_problem(node, login.user, await diagnose(server, error))
     return of_replication.REWIND_NOT_GRANTED.report(peer=node, user=login.user)

@@ -13,6 +13,7 @@ from watchdog.conditions import postgresql as conditions
 from watchdog.conditions.model import Report
 from watchdog.resources.postgresql.rules import stats, streaming
 from watchdog.resources.postgresql.rules.cluster_state import ClusterState
+from watchdog.resources.postgresql.rules.login_failure import LoginFailure, replication_problem
 from watchdog.resources.postgresql.rules.readiness import (
     GraceFilter,
     ReadinessRules,
@@ -294,15 +295,17 @@ def test_waiting_commits_are_an_outage_only_if_nothing_advances():
     ],
 )
 def test_a_failed_login_is_a_problem_of_the_node_with_the_fault(error, node):
+    failure = LoginFailure(error, {"28P01": "", "28000": ""} if "password" in error else {})
     own, theirs = streaming.attribute_login_problems(
-        [("b", streaming.login_problem(LOCAL, "b", error, is_primary=False))], {}
+        [("b", replication_problem(LOCAL, "b", failure, is_primary=False))], {}
     )
     assert ["a"] * len(own) + [*theirs] == [node]
 
 
 def test_a_node_that_alone_reaches_no_server_has_the_fault_itself():
     found = [
-        (x, streaming.login_problem(LOCAL, x, "timeout expired", is_primary=False)) for x in "bc"
+        (x, replication_problem(LOCAL, x, LoginFailure("timeout expired"), is_primary=False))
+        for x in "bc"
     ]
     own, theirs = streaming.attribute_login_problems(found, {})
     assert ([one.code for one in own], theirs) == (["replication_login_failed"], {})
