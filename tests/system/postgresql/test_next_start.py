@@ -11,8 +11,6 @@ from watchdog.resources.postgresql.rules.cluster_state import ClusterState
 from watchdog.resources.postgresql.rules.settings import PATRONI_HEADER
 from watchdog.resources.postgresql.tasks.inspector import ServerInspector
 
-pytestmark = pytest.mark.postgresql_short
-
 
 def survey(server):
     return asyncio.run(restart_survey.survey(server.data, "postgres"))
