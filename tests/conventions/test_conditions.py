@@ -39,7 +39,6 @@ SEARCHES = {"startswith", "endswith", "partition", "rpartition", "split", "find"
 NOT_MESSAGES = {
     *("quorumdog status", "quorumdog drill", "key saved"),
     *("no password supplied", "password authentication", "Connection refused"),
-    *("connection slots", "too many clients"),
 }
 """The names of commands, and errors that libpq reports without a code."""
 FINDING_FIELDS = {"node", "message", "detail", "vip", "machine"}

@@ -31,6 +31,7 @@ _HOSTS: Final = "set hosts.{peer} in [postgresql]"
 _CERTIFICATES: Final = "check the certificates in primary_conninfo on {observer}"
 _PASSWORD: Final = f"correct the user in primary_conninfo and the password in {{file}}, or {_HOSTS}"
 _NO_LOGIN_TO_PRIMARY: Final = "it cannot log in to the primary on {peer}: {error}"
+_ROLE: Final = "give the user in primary_conninfo on {observer} the REPLICATION attribute"
 _SEE_LOG: Final = "see the server log on {peer}"
 _LIST: Final = "set synchronous_standby_names = 'ANY 1 ({members})' on the primary"
 _THIRD: Final = "add a third server, or clear synchronous_standby_names on the primary"
@@ -221,10 +222,7 @@ REPLICATION_REFUSED: Final = Condition(
     traits=Trait.WINS_ANYWAY | Trait.CLOSED,
 )
 REFUSED_FOR_SENDERS: Final = REPLICATION_REFUSED.variant(remedy="raise max_wal_senders on {peer}")
-REFUSED_FOR_ROLE: Final = REPLICATION_REFUSED.variant(
-    remedy="give the user in primary_conninfo on {observer} the REPLICATION attribute"
-)
-REFUSED_UNEXPLAINED: Final = REPLICATION_REFUSED.variant(remedy=_SEE_LOG)
+REFUSED_WHILE_BUSY: Final = REPLICATION_REFUSED.variant(remedy=_SEE_LOG)
 REFUSED_WITHOUT_TLS: Final = REPLICATION_REFUSED.variant(remedy="set ssl = on on {peer}")
 REFUSED_FOR_CERTIFICATE: Final = REPLICATION_REFUSED.variant(
     remedy="renew the certificate of {peer}, or correct sslrootcert"
@@ -256,6 +254,10 @@ PRIMARY_PASSWORD_WRONG: Final = REPLICATION_LOGIN_FAILED.variant(
     cause=_NO_LOGIN_TO_PRIMARY,
     remedy=f"{_PASSWORD}; after a change of password_file, run "
     "`quorumdog postgresql prepare --standby` there",
+)
+LOGIN_ROLE_WRONG: Final = REPLICATION_LOGIN_FAILED.variant(remedy=_ROLE)
+PRIMARY_ROLE_WRONG: Final = REPLICATION_LOGIN_FAILED.variant(
+    cause=_NO_LOGIN_TO_PRIMARY, remedy=_ROLE
 )
 LOGIN_UNEXPLAINED: Final = REPLICATION_LOGIN_FAILED.variant(remedy=_SEE_LOG)
 PRIMARY_LOGIN_UNEXPLAINED: Final = REPLICATION_LOGIN_FAILED.variant(

@@ -26,7 +26,7 @@ def restart_in_german(data):
     return postmaster.find(data)
 
 
-@pytest.mark.postgresql_short
+@pytest.mark.postgresql_short  # the names of the server's functions can change with its version
 def test_a_refusal_is_explained_by_its_sqlstate(make_servers):
     servers = make_servers("lc_messages = 'C.UTF-8'")
     servers.ask("a", ROLES)

@@ -7,7 +7,7 @@ standard library.
 
 The arguments are the directory of `psql`, and a connection string. Each line of output has a
 SQLSTATE and the server's function that raised it. There can be several, because libpq tries with
-and without TLS.
+and without TLS. The exit status is 0 only if the login has failed again.
 """
 
 import ctypes
@@ -25,7 +25,8 @@ SILENCE_S: Final = 3.0
 _refusal: Final = re.compile(r":  ([0-9A-Z]{5}): .*?^LOCATION:  (\w+)", re.DOTALL | re.MULTILINE)
 
 
-def refusals(programs: Path, target: bytes) -> list[tuple[str, str]]:
+def refusals(programs: Path, target: bytes) -> list[tuple[str, str]] | None:
+    """Return None if the login succeeds or times out."""
     bundled = programs.parent / "lib" / LIBRARY
     libpq = ctypes.CDLL(str(bundled) if bundled.exists() else LIBRARY)
     libpq.PQconnectStart.restype = ctypes.c_void_p
@@ -36,13 +37,15 @@ def refusals(programs: Path, target: bytes) -> list[tuple[str, str]]:
     while state in (READING, WRITING) and (descriptor := libpq.PQsocket(connection)) >= 0:
         reads, writes = [descriptor] * (state == READING), [descriptor] * (state == WRITING)
         if not any(select.select(reads, writes, [], SILENCE_S)):
-            break
+            return None
         state = libpq.PQconnectPoll(connection)
     message = libpq.PQerrorMessage(connection).decode("ascii", "replace")
     libpq.PQfinish(connection)
-    return [("00000", "")] if state == CONNECTED else _refusal.findall(message)
+    return None if state == CONNECTED else _refusal.findall(message)
 
 
 if __name__ == "__main__":
     found = refusals(Path(sys.argv[1]), os.fsencode(sys.argv[2]))
+    if found is None:
+        sys.exit(1)
     sys.stdout.writelines(f"{code} {routine}\n" for code, routine in found)

@@ -29,7 +29,7 @@ from watchdog.conditions import postgresql_replication as of_replication
 from watchdog.conditions.model import Report
 from watchdog.conditions.postgresql_codes import PostgresqlCode
 from watchdog.guardian.network.addresses import AddressSocket
-from watchdog.resources.postgresql import login_states, postmaster
+from watchdog.resources.postgresql import login_errors, login_states, postmaster
 from watchdog.resources.postgresql.monitor import in_thread
 from watchdog.resources.postgresql.postmaster import Postmaster
 from watchdog.resources.postgresql.remote_login import MAY_REWIND, RemoteLogin
@@ -37,7 +37,7 @@ from watchdog.resources.postgresql.replication import Replication
 from watchdog.resources.postgresql.rules import conninfo, login_failure, streaming, synchronous
 from watchdog.resources.postgresql.rules.cloning import WILDCARDS
 from watchdog.resources.postgresql.rules.conninfo import ServerRoute
-from watchdog.resources.postgresql.rules.login_failure import LoginFailure
+from watchdog.resources.postgresql.rules.login_failure import LoginCause, LoginFailure
 from watchdog.resources.postgresql.rules.streaming import LocalState, MemberInfo
 from watchdog.resources.postgresql.session import PG_ERRORS, PgSession, alter_system, stored_values
 from watchdog.resources.postgresql.tasks.resting import rest
@@ -160,14 +160,25 @@ async def query_peer(server: Postmaster, login: RemoteLogin, target: str, statem
 
 async def diagnose(server: Postmaster, error: Exception) -> LoginFailure:
     """Repeat a failed login to learn its SQLSTATEs, unless its cause is already known."""
-    failure = LoginFailure(str(error), lacks_address=isinstance(error, socket.gaierror))
-    if isinstance(error, LoginError) and not (failure.network_error or failure.lacks_password):
-        with contextlib.suppress(OSError):
-            programs = str(_psql_of(server).parent)
-            argv = [sys.executable, "-I", "-S", login_states.__file__, programs, error.target]
-            _, output, _ = await _run_client(server, RemoteLogin(error.options), argv)
-            return failure._replace(states=dict(x.partition(" ")[::2] for x in output.splitlines()))
-    return failure
+    if isinstance(error, socket.gaierror):
+        return LoginFailure(LoginCause.NO_ROUTE, str(error))
+    if not isinstance(error, LoginError):
+        return login_errors.classify(str(error), {})
+    failure = login_errors.classify(str(error), None)
+    if not failure.may_be_transient:
+        return failure
+    return login_errors.classify(str(error), await _sqlstates(server, error))
+
+
+async def _sqlstates(server: Postmaster, error: LoginError) -> dict[str, str] | None:
+    """Return None if the failure could not be reproduced, as when libpq cannot be loaded."""
+    try:
+        programs = str(_psql_of(server).parent)
+        argv = [sys.executable, "-I", "-S", login_states.__file__, programs, error.target]
+        code, output, _ = await _run_client(server, RemoteLogin(error.options), argv)
+    except OSError:
+        return None
+    return None if code else dict(line.partition(" ")[::2] for line in output.splitlines())
 
 
 async def _run_client(

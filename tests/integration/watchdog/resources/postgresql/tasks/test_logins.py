@@ -9,7 +9,7 @@ import pytest
 from watchdog.resources.postgresql.postmaster import Postmaster
 from watchdog.resources.postgresql.remote_login import RemoteLogin
 from watchdog.resources.postgresql.replication import Replication
-from watchdog.resources.postgresql.rules import conninfo
+from watchdog.resources.postgresql.rules import conninfo, login_failure
 from watchdog.resources.postgresql.rules.streaming import LocalState
 from watchdog.resources.postgresql.tasks import logins
 
@@ -59,6 +59,18 @@ def test_a_refusal_carries_the_message_of_the_primary(
     """Usually the password is wrong."""
     with pytest.raises(OSError, match="no entry"):
         ask(tmp_path, "echo no entry >&2; exit 2", monkeypatch)
+
+
+@pytest.mark.needs("user_name")
+def test_without_libpq_a_refusal_says_nothing_about_pg_rewind(tmp_path, monkeypatch):
+    for name in ("bin", "lib"):
+        (tmp_path / name).mkdir()
+    (tmp_path / "lib/libpq.so.5").touch()
+    monkeypatch.setattr(logins, "_psql_of", lambda _: tmp_path / "bin/psql")
+    login = RemoteLogin({"host": str(tmp_path)})
+    error = logins.LoginError("FATAL: sorry, too many clients already", login, login.database)
+    failure = asyncio.run(logins.diagnose(SERVER, error))
+    assert login_failure.rewind_problem("b", "rep", failure) is None
 
 
 def test_a_vip_that_a_reload_has_added_is_no_route_to_a_member() -> None:

@@ -2,7 +2,9 @@
 
 import pytest
 
+from watchdog.resources.postgresql.login_errors import classify
 from watchdog.resources.postgresql.rules.login_failure import (
+    LoginCause,
     LoginFailure,
     replication_problem,
     rewind_problem,
@@ -22,18 +24,19 @@ OWN, THEIRS, GENERAL = "replication_login_failed", "replication_refused", "see t
         ("pg_hba.conf", NO_RULE | {"53300": "InitPostgres"}, THEIRS, GENERAL, None),
         ("max_wal_senders", {"53300": "InitProcess"}, THEIRS, "max_wal_senders", None),
         ("?", {"57P03": "ProcessStartupPacket"}, THEIRS, GENERAL, None),
-        ("?", {"00000": ""}, THEIRS, GENERAL, None),
-        ("?", {"53300": "CheckMyDatabase"}, THEIRS, GENERAL, GENERAL),
-        ("?", {"42501": "InitPostgres"}, THEIRS, "REPLICATION", GENERAL),
+        ("?", None, OWN, GENERAL, None),
+        ("?", {"42704": "set_config_option"}, OWN, GENERAL, GENERAL),
+        ("?", {"53300": "CheckMyDatabase"}, OWN, GENERAL, GENERAL),
+        ("?", {"42501": "InitPostgres"}, OWN, "REPLICATION", GENERAL),
         ('"certificate"', {"28000": "InitializeSessionUserId"}, OWN, GENERAL, GENERAL),
         ("?", {}, OWN, GENERAL, GENERAL),
-        ("no password supplied", {}, OWN, "password", "password"),
+        ("no password supplied", None, OWN, "password", "password"),
         ("root certificate file does not exist", {}, OWN, "certificates", GENERAL),
         ("Network is unreachable", {}, OWN, "routes", GENERAL),
     ],
 )
 def test_only_a_known_cause_gets_specific_advice(text, states, code, advice, for_rewind):
-    failure = LoginFailure(f"FATAL: {text}", states)
+    failure = classify(f"FATAL: {text}", states)
     for is_primary in (False, True):
         found = replication_problem(LOCAL, "b", failure, is_primary=is_primary)
         assert found.code == code
@@ -44,5 +47,7 @@ def test_only_a_known_cause_gets_specific_advice(text, states, code, advice, for
 
 
 def test_a_member_without_an_address_gets_advice_on_its_host():
-    found = replication_problem(LOCAL, "b", LoginFailure("?", lacks_address=True), is_primary=False)
+    found = replication_problem(
+        LOCAL, "b", LoginFailure(LoginCause.NO_ROUTE, "?"), is_primary=False
+    )
     assert "hosts.b" in found.remedy

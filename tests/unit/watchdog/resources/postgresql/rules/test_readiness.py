@@ -11,9 +11,10 @@ import pytest
 from tests.unit.watchdog.resources.postgresql.rules.samples import sample, sender
 from watchdog.conditions import postgresql as conditions
 from watchdog.conditions.model import Report
+from watchdog.resources.postgresql.login_errors import classify
 from watchdog.resources.postgresql.rules import stats, streaming
 from watchdog.resources.postgresql.rules.cluster_state import ClusterState
-from watchdog.resources.postgresql.rules.login_failure import LoginFailure, replication_problem
+from watchdog.resources.postgresql.rules.login_failure import replication_problem
 from watchdog.resources.postgresql.rules.readiness import (
     GraceFilter,
     ReadinessRules,
@@ -295,7 +296,7 @@ def test_waiting_commits_are_an_outage_only_if_nothing_advances():
     ],
 )
 def test_a_failed_login_is_a_problem_of_the_node_with_the_fault(error, node):
-    failure = LoginFailure(error, {"28P01": "", "28000": ""} if "password" in error else {})
+    failure = classify(error, {"28P01": "", "28000": ""} if "password" in error else {})
     own, theirs = streaming.attribute_login_problems(
         [("b", replication_problem(LOCAL, "b", failure, is_primary=False))], {}
     )
@@ -304,7 +305,7 @@ def test_a_failed_login_is_a_problem_of_the_node_with_the_fault(error, node):
 
 def test_a_node_that_alone_reaches_no_server_has_the_fault_itself():
     found = [
-        (x, replication_problem(LOCAL, x, LoginFailure("timeout expired"), is_primary=False))
+        (x, replication_problem(LOCAL, x, classify("timeout expired", None), is_primary=False))
         for x in "bc"
     ]
     own, theirs = streaming.attribute_login_problems(found, {})
