@@ -68,6 +68,7 @@ from watchdog.providers.catalog import SHIPPED
 from watchdog.timing.duration import format_ms
 
 WATCHDOG_MAX_MS: Final = 300_000
+SERVER_TIMEOUT_MIN_MS: Final = 10_000
 PROBE_TARGETS_MAX: Final = 8
 
 
@@ -83,6 +84,16 @@ def _whole_seconds(value: int) -> int:
             f"must be whole seconds from 1s to {format_ms(WATCHDOG_MAX_MS)}: {format_ms(value)}",
             "the kernel sets a hardware watchdog in seconds",
             'write "2s", or the minimum of the device (`wdctl` shows it)',
+        )
+    return value
+
+
+def _server_timeout(value: int) -> int:
+    if value < SERVER_TIMEOUT_MIN_MS:
+        refuse(
+            f"must be at least {format_ms(SERVER_TIMEOUT_MIN_MS)}: {format_ms(value)}",
+            "it takes that long to tell a failed server from a busy one",
+            'write "10s" or more',
         )
     return value
 
@@ -445,6 +456,7 @@ KINDS: Final[dict[str, object]] = {
     "hosts": Hosts,
     "interval": Every,
     "path": Path,
+    "server timeout": Annotated[Duration, AfterValidator(_server_timeout)],
     "string": Text,
     "timeout": Bound,
 }

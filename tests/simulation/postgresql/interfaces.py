@@ -19,6 +19,7 @@ from tests.simulation.postgresql.wal import SEGMENT
 from watchdog.conditions import postgresql as conditions
 from watchdog.resources import process
 from watchdog.resources.postgresql import (
+    activity,
     config_files,
     controller,
     files,
@@ -204,7 +205,8 @@ def _standby_facts(server: PostgresServer) -> dict[str, object]:
 class SimulatedDiskProbe:
     """Has the interface of the keeper's `DiskProbe`."""
 
-    def __init__(self, state: Any) -> None:
+    def __init__(self, state: Any, hung_ms: int) -> None:
+        self._hung_ms = hung_ms
         self._state = state
 
     async def run(self) -> None:
@@ -216,7 +218,13 @@ class SimulatedDiskProbe:
             is_running = server.instance is not None
             is_lost = is_running and server.lacks_volume
             self._state.disk = DiskState(
-                is_running, stalled_ms, sync_ms, not is_lost, is_lost, is_wal_stalled=stalled_ms > 0
+                is_running,
+                stalled_ms,
+                sync_ms,
+                not is_lost,
+                is_lost,
+                is_wal_stalled=stalled_ms > 0,
+                hung_ms=self._hung_ms,
             )
 
 
@@ -405,6 +413,8 @@ def _now_ms() -> int:
 REPLACEMENTS: Final[tuple[tuple[Any, str, Any], ...]] = (
     (PgSession, "log_in", _log_in),
     (postmaster, "find", _find_postmaster),
+    (activity, "is_blocked", lambda _: False),  # the worst case: only a login shows a hang
+    (activity, "sample", lambda _: {}),
     (files, "control_of", _control_of),
     (files, "entries", SimulatedPath.glob),
     (volumes, "fault_of", _volume_fault),

@@ -144,7 +144,7 @@ class KeeperProcess(ManagerProcess):
                 machine.jobs,
                 SimulatedArchiveProbe(),
             )
-            background.append(SimulatedDiskProbe(state))
+            background.append(SimulatedDiskProbe(state, machine.database.hung_ms))
         silence_ms = machine.file.timing.promise_ns // MS
         config = KeeperConfig(
             machine.name,
@@ -152,6 +152,7 @@ class KeeperProcess(ManagerProcess):
             has_server=machine.has_server,
             is_automatic=machine.has_server,
             drain_ms=DRAIN_MS,
+            hung_ms=machine.database.hung_ms,
             lag_max=machine.database.lag_max,
             may_fall_back=machine.database.falls_back,
             times=TakeoverTimes(silence_ms, FENCE_DELAY_MS, FENCE_TIMEOUT_MS),

@@ -57,6 +57,7 @@ class DatabaseConfig:
     lag_max: int | None = 64 << 20
     falls_back: bool = False
     """`synchronous_fallback`."""
+    hung_ms: int = 30_000
 
     @property
     def standby_names(self) -> str:

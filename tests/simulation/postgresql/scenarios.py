@@ -684,6 +684,24 @@ def shared_storage_hangs_and_returns_to_the_standby_first(world, alpha, beta):
         raise Violation(EXPECTATION, "the primary was killed")
 
 
+@scenario("2w", hung_ms=10_000, falls_back=True)
+def shared_stalls_outlast_a_short_hang_timeout(world, alpha, beta):
+    instance = alpha.instance
+    for has_disks in (False, True):
+        instance.is_hung = beta.instance.is_hung = True
+        alpha.is_disk_hung = beta.is_disk_hung = has_disks
+        world.advance(20 * SECOND)
+        for server in (beta, alpha):
+            server.is_disk_hung = False
+            server.continue_postmaster()
+            world.advance(2 * SECOND)
+        world.advance(5 * SECOND)
+        if alpha.instance is not instance:
+            raise Violation(EXPECTATION, "the primary was killed")
+    alpha.is_disk_hung = True
+    world.wait_until(EXPECTATION, lambda: beta.accepts_writes, 15 * SECOND)
+
+
 @scenario("2w", standby_count=0)
 def disk_hangs_during_a_switchover(world, alpha, beta):
     alpha.is_disk_hung = True

@@ -79,7 +79,8 @@ def hung(cluster, name):
 
 def test_a_primary_with_a_hung_disk_is_replaced_once_the_standbys_disk_works():
     """A manual pair moves only after a release, so the blocked backend must count as dead."""
-    with run_pair("manual", tables=AUTO, start=False) as pair, ExitStack() as stack:
+    tables = AUTO + 'hang_timeout = "10s"\n'
+    with run_pair("manual", tables=tables, start=False) as pair, ExitStack() as stack:
         databases = Databases(pair)
         stack.callback(databases.fleet.end)
         databases.create()
@@ -91,7 +92,7 @@ def test_a_primary_with_a_hung_disk_is_replaced_once_the_standbys_disk_works():
         client = stack.enter_context(subprocess.Popen(pair.as_client(*insert)))
         stack.callback(client.kill)
         pair.wait("the report", lambda: hung(pair, "beta") == {"alpha", "beta"}, 30)
-        pair.pause(22)
+        pair.pause(9)
         assert pair.holding() == {"alpha"}
         beta.thaw()
         pair.wait_coordinator(other_than="alpha", seconds=30)

@@ -163,6 +163,7 @@ def postgresql_tables(
     lines = ["", "[postgresql]", f"data = {json.dumps(str(server.data), ensure_ascii=False)}"]
     lines.append(f'password_file = "{secret}"  # not needed on a witness')
     lines.append(f'first_primary = "{node}"  # the node whose database the cluster starts with')
+    lines.append('hang_timeout = "10s"  # a primary that hangs for this long is replaced')
     if falls_back:
         lines.append("synchronous_fallback = true  # commits continue while no standby runs")
     timing = timing_of(config.cluster, config.hooks, config.timing)

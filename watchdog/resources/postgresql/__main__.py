@@ -84,7 +84,7 @@ def _create(context: ManagerContext, *, binds_promotions: bool) -> Keeper:
             SettingsReconciler(data, user, replication, node.postgresql.wal_keep_mib, log, members),
             LoginProbe(data, user, replication, finder, node.postgresql.rejoin),
             archive,
-            DiskProbe(data, state),
+            DiskProbe(data, state, node.postgresql.hung_ms),
         ]
         controller = ServerController(data, user, replication, registration, admin, archive)
     if data:
@@ -98,6 +98,8 @@ def _create(context: ManagerContext, *, binds_promotions: bool) -> Keeper:
         has_server=bool(data),
         is_automatic=node.postgresql.takes_over,
         drain_ms=node.postgresql.drain_ms,
+        hung_ms=node.postgresql.hung_ms,
+        recovery_ms=node.postgresql.recovery_ms,
         lag_max=node.postgresql.lag_max_bytes,
         may_fall_back=node.postgresql.synchronous_fallback,
         has_guardian_support=binds_promotions,

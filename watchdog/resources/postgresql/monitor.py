@@ -18,6 +18,7 @@ from watchdog.conditions import postgresql as conditions
 from watchdog.conditions.model import Report
 from watchdog.observation import Unknown, UnknownError
 from watchdog.resources.postgresql import (
+    activity,
     config_files,
     files,
     linked_data,
@@ -36,6 +37,7 @@ from watchdog.resources.postgresql.rules.server import (
     ServerRole,
     ServerState,
     SetupState,
+    Unanswered,
     position_of,
 )
 from watchdog.resources.postgresql.rules.settings import SAVED_STANDBY_NAMES, split_override
@@ -49,6 +51,8 @@ from watchdog.status.legacy import NOT_PREPARED
 from watchdog.system import access
 
 POLL_TIMEOUT_S: Final = 5.0
+RETRY_S: Final = 0.05
+"""The pause after a poll that has timed out."""
 FILES_TIMEOUT_S: Final = 0.5
 """How long a poll may spend on reading the files of a server that has not answered."""
 LOGIN_EVERY_S: Final = 5.0
@@ -59,6 +63,8 @@ REJECTED: Final = ("28", "53300")
 """SQLSTATE with which a working server rejects a login: authorization, or too many clients."""
 OWN_ERRORS: Final = (errno.EACCES, errno.EPERM, errno.EMFILE, errno.ENFILE, errno.ENOMEM)
 """Errors that concern the keeper's process, and show nothing about the server."""
+QUEUE_FULL: Final = (errno.EAGAIN, errno.ENOTCONN)
+"""The listen queue of a Unix socket is full. asyncio notices that only when it first sends."""
 IS_CONFLICT: Final = (
     "(wait_event LIKE 'RecoveryConflict%' OR wait_event IN ('BufferPin', 'BufferCleanup')"
     " OR wait_event_type = 'Lock')"
@@ -171,11 +177,15 @@ class ServerMonitor:
         self._complete_pid = 0
         """The last standby that was found to have all its databases."""
         self._login_due = 0.0
+        self._processes: activity.Sample = {}
+        """The server's processes after the last poll, if that was not answered."""
+        self._has_timed_out = False
         self._senders: set[str] = set()
         self._refusal = ""
         """Why the last new connection was refused, while the open one still works."""
 
     async def poll(self) -> ServerState:
+        self._has_timed_out = False
         try:
             async with asyncio.timeout(POLL_TIMEOUT_S):
                 server = await self._poll_or_explain()
@@ -183,10 +193,21 @@ class ServerMonitor:
                     server = await self._with_origin(server)
         except TimeoutError:
             self.close()
+            self._has_timed_out = True
             server = await self._timed_out()
+            server = server._replace(unanswered=Unanswered(int(POLL_TIMEOUT_S * 1000)))
+        server = self._with_activity(server)
         unknown = server.unreadable
         self._state.set_problems("poll", [] if unknown is None else [unreadable_problem(unknown)])
         return server if server.is_known else await self.with_files(server)
+
+    def _with_activity(self, server: ServerState) -> ServerState:
+        before, self._processes = self._processes, {}
+        if server.unanswered is None or self._last_found is None:
+            return server
+        self._processes = activity.sample(self._last_found.pid)
+        is_busy = activity.is_busy(self._last_found.pid, before, self._processes)
+        return server._replace(unanswered=server.unanswered._replace(is_busy=is_busy))
 
     async def _timed_out(self) -> ServerState:
         """Tell a hung server, which may be restarted, from hung reads, which may hide a restore."""
@@ -268,7 +289,9 @@ class ServerMonitor:
         except (OSError, PgProtocolError, ValueError) as error:
             self.close()
             if not (isinstance(error, OSError) and _is_inconclusive(error)):
-                return ServerState(ServerRole.STARTING, str(error))
+                is_full = isinstance(error, OSError) and error.errno in QUEUE_FULL
+                unanswered = Unanswered() if is_full else None
+                return ServerState(ServerRole.STARTING, str(error), unanswered=unanswered)
             unknown = await self._explain(error)
             return ServerState(await self._role_without_files(), str(unknown), unreadable=unknown)
 
@@ -350,7 +373,8 @@ class ServerMonitor:
 
     async def _connect(self, running: Postmaster) -> PgSession:
         now = asyncio.get_running_loop().time()
-        if self._session is not None and now < self._login_due:
+        is_due = now >= self._login_due or activity.is_blocked(running.pid)
+        if self._session is not None and not is_due:
             return self._session
         self._login_due, self._refusal = now + LOGIN_EVERY_S, ""
         if self._session is None:
@@ -369,7 +393,7 @@ class ServerMonitor:
     async def sleep(self, seconds: float) -> None:
         """Wait until the next poll is due, or until the server closes the connection."""
         if self._session is None:
-            await asyncio.sleep(seconds)
+            await asyncio.sleep(min(seconds, RETRY_S) if self._has_timed_out else seconds)
             return
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(seconds):

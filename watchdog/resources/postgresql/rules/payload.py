@@ -206,6 +206,8 @@ class KeeperPayload(NamedTuple):
     """Versions up to 0.4.0 read ABSENT_STANDBY instead of the list in `policy`."""
     awaits_list_proof: bool = False
     """During a switchover: a promotion of the sender's standby would wait for a checkpoint."""
+    is_unanswered: bool = False
+    """The sender's server has not answered its latest poll."""
 
     @property
     def is_keeper_down(self) -> bool:
@@ -260,6 +262,7 @@ def write(payload: KeeperPayload) -> str:
         "confirmed": payload.is_confirmed,
         "lacks_standbys": payload.lacks_standbys,
         "awaits_proof": payload.awaits_list_proof,
+        "unanswered": payload.is_unanswered,
         "pair": payload.pair,
         "fallback": payload.fallback,
         "restored": payload.is_restored,
@@ -356,6 +359,7 @@ def read(text: str, node: str) -> KeeperPayload | None:
         is_confirmed=extension.get("confirmed") is True,
         lacks_standbys=extension.get("lacks_standbys") is True,
         awaits_list_proof=extension.get("awaits_proof") is True,
+        is_unanswered=extension.get("unanswered") is True,
         pair=pair_report_of(extension.get("pair")),
         fallback=_fallback(extension.get("fallback")),
         is_restored=extension.get("restored") is True,

@@ -22,10 +22,11 @@ INHERITED: Final = "default"
 HALF: Final = 32
 """The number of bits after the slash of an LSN."""
 HUNG_MS: Final = 30_000
-"""How long a primary may be in crash recovery, fail to respond, or have a stalled disk, before it
-counts as failed."""
+"""The default of `hang_timeout` and `recovery_timeout`."""
 STALLED_MS: Final = 10_000
-"""A disk that completes no write for this long is reported, and its standby is avoided."""
+"""A disk that completes no write for this long is reported, and its standby is avoided. A
+third of `hang_timeout` applies if that is less, so that the primary learns of a shared stall in
+time."""
 
 
 class ServerRole(Enum):
@@ -84,14 +85,16 @@ class DiskState(NamedTuple):
     """Such a volume is known to be missing or stale, and to have had tables."""
     is_wal_stalled: bool = False
     """`stalled_ms` applies to the file system of `pg_wal`, so no commit becomes durable."""
+    hung_ms: int = HUNG_MS
+    """The option `hang_timeout`."""
 
     @property
     def is_stalled(self) -> bool:
-        return self.stalled_ms >= STALLED_MS
+        return self.stalled_ms >= min(STALLED_MS, self.hung_ms // 3)
 
     @property
     def is_hung(self) -> bool:
-        return self.stalled_ms >= HUNG_MS
+        return self.stalled_ms >= self.hung_ms
 
     def bars_promotion(self, *, is_elected: bool) -> bool:
         """Return True if the disk has stalled for too long to promote this standby.
@@ -130,6 +133,14 @@ class DataOrigin(NamedTuple):
     """`pg_control` is missing. Backup tools write it last."""
     wal: WalExtent = WalExtent()
     """The WAL according to `pg_control`. While the server runs, only `branches` is set."""
+
+
+class Unanswered(NamedTuple):
+    """A poll has timed out, or has found the server's listen queue full."""
+
+    waited_ms: int = 0
+    is_busy: bool = False
+    """The server's processes have been working since the previous poll."""
 
 
 class ServerState(NamedTuple):
@@ -191,6 +202,7 @@ class ServerState(NamedTuple):
     """When the postmaster started; 0 in versions 13 and 14. See `start_window`."""
     has_checkpointer_run: bool = False
     """This poll shows that this checkpointer has read the standby list at least once."""
+    unanswered: Unanswered | None = None
 
     @property
     def extent(self) -> WalExtent:

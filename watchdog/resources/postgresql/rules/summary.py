@@ -13,7 +13,7 @@ from watchdog.resources.postgresql.rules.actions import (
     StartPrimary,
     StartStandby,
 )
-from watchdog.resources.postgresql.rules.server import HUNG_MS, ServerRole, ServerState, SetupState
+from watchdog.resources.postgresql.rules.server import ServerRole, ServerState, SetupState
 from watchdog.resources.postgresql.rules.synchronous import waits_for_standbys
 from watchdog.status.postgresql import ServerFact
 from watchdog.status.workload_roles import RoleCode
@@ -47,7 +47,7 @@ def summarize(
     standbys, stalled_ms = stats.get("standbys", ()), server.disk.stalled_ms
     waits = waits_for_standbys(stats.get("synchronous_commit"))
     is_stalled = server.disk.is_stalled
-    left_s = max(1, (HUNG_MS - stalled_ms) // 1000)
+    left_s = max(1, (server.disk.hung_ms - stalled_ms) // 1000)
     return {
         "role": role.words + suffix,
         "role_code": role,

@@ -52,7 +52,8 @@ class _Access(NamedTuple):
 
 
 class DiskProbe:
-    def __init__(self, data: str, state: ClusterState) -> None:
+    def __init__(self, data: str, state: ClusterState, hung_ms: int = HUNG_MS) -> None:
+        self._hung_ms = hung_ms
         self._data = Path(data)
         self._state = state
         self._access: _Access | None = None
@@ -110,6 +111,7 @@ class DiskProbe:
             is_complete=pid is None or fault is None,
             has_lost_tables=bool(pid) and isinstance(fault, VolumeFault) and fault.affects_tables,
             is_wal_stalled=bool(is_stuck and access and access.directory in self._on_wal_device),
+            hung_ms=self._hung_ms,
         )
         self._state.publish(linked_data.KEY, self._linked[1])
         problems, advice, (path, error) = [], [], self._error

@@ -366,7 +366,7 @@ def test_the_servers_get_the_password_and_the_witness_does_not_need_it(root):
     secret = root / "new/replication-password"
     assert code == 0
     table = {"data": data, "password_file": str(secret), "first_primary": "a"}
-    assert written(root)["postgresql"] == table
+    assert written(root)["postgresql"] == table | {"hang_timeout": "10s"}
     assert (written(root)["cluster"]["timing"], written(root).get("timing")) == ("relaxed", None)
     assert secret.stat().st_mode & 0o777 == 0o600
     assert secret.read_text().strip() not in output

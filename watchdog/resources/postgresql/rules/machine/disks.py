@@ -13,7 +13,6 @@ from watchdog.resources.postgresql.rules.machine.events import ActionFailed, Eve
 from watchdog.resources.postgresql.rules.machine.view import Blocker, KeeperView
 from watchdog.resources.postgresql.rules.payload import StandbyDisk
 from watchdog.resources.postgresql.rules.server import (
-    HUNG_MS,
     PrimaryRecord,
     ServerRole,
     ServerState,
@@ -28,7 +27,7 @@ rarely changes."""
 SLOW_SYNC_MS: Final = 250
 """A disk counts as slow if an fsync takes at least this long. Below that, the fixed time limits of
 a failover suffice."""
-DISK_HUNG: Final = f"its disk has completed no write for {HUNG_MS // 1000} s"
+DISK_HUNG: Final = "its disk has completed no write for {} s"
 
 
 class DiskWatch(NamedTuple):
@@ -70,7 +69,7 @@ class DiskWatch(NamedTuple):
         if poll.lacks_data:
             return silent._replace(why="its data is incomplete")
         if poll.disk.is_hung and self.will_replace_primary(view):
-            return silent._replace(why=DISK_HUNG)
+            return silent._replace(why=DISK_HUNG.format(poll.disk.hung_ms // 1000))
         return poll
 
     def must_keep_primary(self, view: KeeperView, poll: ServerState) -> bool:
@@ -100,7 +99,11 @@ def _has_successor(view: KeeperView) -> bool:
     record = view.stored.record
     if record is None or not view.has_claimed or view.stored.is_alone:
         return False
-    disks = {n: one.disk for n, one in view.payloads.items() if one.disk and not one.is_keeper_down}
+    disks = {
+        n: one.disk
+        for n, one in view.payloads.items()
+        if one.disk and not (one.is_keeper_down or one.is_unanswered)
+    }
     at = record.system, record.timeline, view.reached
     answers = [Candidate(node, *at, profile=view.payloads[node].profile) for node in disks]
     choice = choose(answers, LastPrimary(record, policies=[view.policy]), view.config.members)

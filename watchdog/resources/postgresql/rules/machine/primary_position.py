@@ -3,7 +3,7 @@
 All keepers relay the highest position that they know, so that they choose the same standby. Open
 sessions can commit while the primary does not answer its keeper, so its WAL files are read then.
 
-A primary that does not respond is given up after HUNG_MS. But one that merely refuses its keeper's
+A primary that does not respond is given up (`hang`). But one that merely refuses its keeper's
 login, cannot be inspected or has lost its keeper may serve clients indefinitely. Its last position
 is then *outdated*, and proves nothing about the lag of a standby. It is outdated at once if the
 files cannot be read either, unless their volume has completed no write since then.

@@ -116,6 +116,7 @@ def _payload(state: KeeperState, record: PrimaryRecord) -> KeeperPayload:
         answered, position = DetachedState(epoch, None), None
     return common._replace(
         answered=answered,
+        is_unanswered=view.poll.unanswered is not None,
         wal_position=position,
         awaits_list_proof=position is not None and list_effect.is_awaited_by_standby(view),
         profile=selection.profile(state),

@@ -6,6 +6,7 @@ from watchdog.resources.postgresql.rules.actions import Action, Restart
 from watchdog.resources.postgresql.rules.machine import list_effect
 from watchdog.resources.postgresql.rules.machine.commit_policy import PolicyBarrier
 from watchdog.resources.postgresql.rules.machine.disks import DiskWatch
+from watchdog.resources.postgresql.rules.machine.hang import HangWatch
 from watchdog.resources.postgresql.rules.machine.pair_primary import PairPrimary
 from watchdog.resources.postgresql.rules.machine.pair_proof import PairProof, PeerRecord
 from watchdog.resources.postgresql.rules.machine.phases import Loading, Phase
@@ -31,8 +32,6 @@ class RunningAction(NamedTuple):
 
 
 class PollHistory(NamedTuple):
-    silent_ms: int | None = None
-    """Since when the server has been starting or not responding."""
     unmeasured_ms: int | None = None
     """Since when the server has been running without showing its WAL position."""
     unread_ms: int | None = None
@@ -82,6 +81,7 @@ class KeeperState(NamedTuple):
     recovery: Recovery = Recovery()
     hold: RestoreHold = RestoreHold()
     disks: DiskWatch = DiskWatch()
+    hang: HangWatch = HangWatch()
     barrier: PolicyBarrier | None = None
     unlock_notice: int | None = None
     """Set while the recorded primary may lack its start lock; see `unlock_notice`."""

@@ -34,7 +34,6 @@ from watchdog.resources.postgresql.rules.machine.state import (
 )
 from watchdog.resources.postgresql.rules.machine.view import KeeperView
 from watchdog.resources.postgresql.rules.server import (
-    HUNG_MS,
     KeeperRecord,
     ServerRole,
     ServerState,
@@ -107,32 +106,30 @@ def _with_files(state: KeeperState, server: ServerState, now_ms: int) -> KeeperS
 
 
 def _with_poll(state: KeeperState, polled: ServerState, now_ms: int) -> KeeperState:
-    view, disks = state.view, state.disks
+    view, disks = state.view._replace(now_ms=now_ms), state.disks
     polled = polled.with_idle_carried_over(view.poll)
     if polled.unreadable is not None:
         polled = polled._replace(origin=view.poll.origin)
     poll = disks.effective_poll(view, polled)
-    is_silent = poll.role is ServerRole.STARTING and not disks.must_keep_primary(view, poll)
-    view = view._replace(poll=poll, now_ms=now_ms)
-    silent_ms = view.since(state.polls.silent_ms, holds=is_silent)
+    view = view._replace(poll=poll)
+    hang = state.hang.after_poll(view, awaits_disk=disks.must_keep_primary(view, poll))
     # A server that is briefly unresponsive keeps its last known role, so that crash recovery or a
     # refused login causes no failover.
     is_conclusive = poll.is_known or poll.role is ServerRole.ABSENT
-    is_given_up = poll != polled or poll.is_wal_lost or view.has_lasted(silent_ms, HUNG_MS)
+    is_given_up = poll != polled or poll.is_wal_lost or view.has_lasted(hang.due_ms(view), 0)
     if is_conclusive or is_given_up or not view.server.is_known:
         view = view._replace(server=poll)
     own, peer_leads = view.own_record, view.cluster.coordinator not in (None, view.node)
     is_rival = own is not None and peer_leads and not is_same(own, view.stored.record)
     rival_polls = state.polls.rival_polls + 1 if is_rival else 0
     polls = PollHistory(
-        silent_ms,
         unmeasured_ms=view.since(state.polls.unmeasured_ms, holds=not is_conclusive),
         unread_ms=state.polls.unread_ms,
         has_concluded=state.polls.has_concluded or is_conclusive or is_given_up,
         rival_polls=rival_polls,
         sampled_ms=state.polls.sampled_ms,
     )
-    return state._replace(view=view, polls=polls)
+    return state._replace(view=view, polls=polls, hang=hang)
 
 
 def _with_cluster(state: KeeperState, cluster: ClusterView) -> KeeperState:

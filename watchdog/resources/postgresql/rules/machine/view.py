@@ -17,6 +17,7 @@ from watchdog.resources.postgresql.rules.payload import (
     is_blank,
 )
 from watchdog.resources.postgresql.rules.server import (
+    HUNG_MS,
     KeeperRecord,
     PrimaryRecord,
     ServerRole,
@@ -61,6 +62,8 @@ class KeeperConfig(NamedTuple):
     has_guardian_support: bool = True
     """False under a guardian of version 0.2.0, which cannot bind a standby to the lease."""
     times: TakeoverTimes = TakeoverTimes()
+    hung_ms: int = HUNG_MS
+    recovery_ms: int = HUNG_MS
 
 
 class KeeperView(NamedTuple):

@@ -51,7 +51,7 @@ def vary(state, **changes):
     """Return `state` with other values, in the order of the keywords.
 
     A keyword sets the first field of that name in `_PARTS`. A dict changes only some fields of the
-    value, as in `polls={"silent_ms": 1}`. A change of `server` applies to `poll` too. `a`, `b`, `c`
+    value, as in `polls={"unread_ms": 1}`. A change of `server` applies to `poll` too. `a`, `b`, `c`
     and `w` set a peer's payload: None makes it unreachable, and a string is sent as it is.
     """
     for name, value in changes.items():

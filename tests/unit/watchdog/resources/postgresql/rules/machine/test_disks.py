@@ -60,7 +60,7 @@ def offer(view, disk):
 def is_given_up(view, stalled_ms=HUNG_MS, available_ms=SUCCESSOR_MS):
     view = with_disk(view, WORKING._replace(stalled_ms=stalled_ms))
     later = view._replace(now_ms=view.now_ms + available_ms)
-    return watch_after(view, later).effective_poll(later, view.poll).why == DISK_HUNG
+    return watch_after(view, later).effective_poll(later, view.poll).why == DISK_HUNG.format(30)
 
 
 def test_a_primary_is_given_up_after_30_s_if_a_standby_has_been_available():

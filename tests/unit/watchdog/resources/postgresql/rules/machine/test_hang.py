@@ -1,0 +1,47 @@
+"""When a primary that cannot be queried is given up."""
+
+from tests.unit.watchdog.resources.postgresql.rules.machine.situations import SILENT, cases, leader
+from tests.unit.watchdog.resources.postgresql.rules.machine.test_disks import FIT, KEEPER_DOWN
+from tests.unit.watchdog.resources.postgresql.rules.machine.test_step import polled, told
+from watchdog.plan.model import PostgresqlPlan
+from watchdog.resources.postgresql.rules.server import DiskState, Unanswered
+
+HUNG = SILENT._replace(unanswered=Unanswered(5000))
+BUSY = SILENT._replace(unanswered=Unanswered(5000, is_busy=True))
+STALLED = DiskState(stalled_ms=4000, hung_ms=10_000)
+ALSO_HUNG = FIT._replace(is_unanswered=True)
+DEFAULT = PostgresqlPlan("", None)
+
+
+def seconds_kept(state, server):
+    for seconds in range(5, 400, 5):
+        state = polled(state, server, every_ms=5000)
+        if not state.view.is_primary:
+            return seconds
+    return None
+
+
+@cases(
+    ("server", "changes", "seconds"),
+    by_default=(HUNG, {"hung_ms": DEFAULT.hung_ms}, 30),
+    hung=(HUNG, {"recovery_ms": 60_000}, 10),
+    recovering=(SILENT, {"recovery_ms": DEFAULT.recovery_ms}, 35),
+    recovering_for_longer=(SILENT, {"recovery_ms": 60_000}, 65),
+    busy=(BUSY, {}, 310),
+    waiting_for_its_disk=(BUSY._replace(disk=STALLED), {"b": FIT}, 10),
+    waiting_for_a_shared_disk=(HUNG._replace(disk=STALLED), {}, None),
+    all_hang=(HUNG, {"b": ALSO_HUNG}, 310),
+    one_standby_works=(HUNG, {"b": ALSO_HUNG, "c": FIT}, 10),
+    stale_report=(HUNG, {"b": ALSO_HUNG._replace(published=KEEPER_DOWN)}, 10),
+)
+def test_the_limit_depends_on_why_the_primary_is_silent(server, changes, seconds):
+    assert seconds_kept(leader(**{"hung_ms": 10_000, **changes}), server) == seconds
+
+
+def test_a_shared_stall_may_end_on_the_standby_first():
+    state = polled(leader(hung_ms=10_000, b=ALSO_HUNG), HUNG, HUNG, HUNG, every_ms=5000)
+    assert seconds_kept(told(state, b=FIT), HUNG) == 10
+
+
+def test_one_timeout_does_not_cut_crash_recovery_short():
+    assert polled(leader(hung_ms=10_000), *[SILENT] * 3, HUNG, every_ms=5000).view.is_primary

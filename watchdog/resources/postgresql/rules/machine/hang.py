@@ -1,0 +1,65 @@
+"""Decides when a server that runs, but cannot be queried, counts as failed.
+
+A primary that does not answer gets `hang_timeout`. One that rejects sessions, as during crash
+recovery, gets `recovery_timeout`. The limit is postponed while a failover would not help: the load
+of a busy server would follow the VIPs, and standbys that share the stall cannot serve either.
+
+These times are no evidence about data. The guardian kills a primary that is given up, and the
+failover then applies all its usual guards.
+"""
+
+from typing import Final, NamedTuple
+
+from watchdog.resources.postgresql.rules.machine.view import KeeperView
+from watchdog.resources.postgresql.rules.server import HUNG_MS, ServerRole
+
+POSTPONED_MAX_MS: Final = 300_000
+"""After this long without any answer, only a stalled disk still postpones the limit. A deadlocked
+server can look busy, and servers that all hang may need a restart."""
+
+
+class HangWatch(NamedTuple):
+    silent_ms: int | None = None
+    """Since when the server has been starting or not responding."""
+    unanswered_ms: int | None = None
+    """Since when it has not even rejected a session."""
+    postponed_ms: int = 0
+    """The primary is kept at least until then."""
+    is_postponed: bool = False
+    """The latest poll has postponed the limit."""
+
+    def after_poll(self, view: KeeperView, *, awaits_disk: bool) -> "HangWatch":
+        """`awaits_disk`: the primary's disk has stalled, and no standby could take over."""
+        poll, now_ms, hung_ms = view.poll, view.now_ms, view.config.hung_ms
+        if poll.role is not ServerRole.STARTING:
+            return HangWatch()
+        silent_ms = view.since(self.silent_ms, holds=not awaits_disk)
+        unanswered_ms, until_ms = None, 0
+        if poll.unanswered is not None:
+            unanswered_ms = self.unanswered_ms or now_ms - poll.unanswered.waited_ms
+            may_wait = not view.has_lasted(silent_ms, POSTPONED_MAX_MS)
+            if may_wait and poll.unanswered.is_busy and not poll.disk.is_stalled:
+                until_ms = now_ms + hung_ms
+            elif may_wait and _is_shared(view):
+                until_ms = now_ms + hung_ms  # the stall may end on a standby first
+            elif awaits_disk:
+                until_ms = now_ms + hung_ms // 2  # `disks` has its own wait for the standby
+        return HangWatch(silent_ms, unanswered_ms, max(self.postponed_ms, until_ms), until_ms > 0)
+
+    def due_ms(self, view: KeeperView) -> int | None:
+        """Return when the server is given up unless it recovers."""
+        config = view.config
+        if self.silent_ms is None:
+            return None
+        if not view.has_claimed:  # no client gains from the earlier restart of a standby
+            return self.silent_ms + max(HUNG_MS, config.hung_ms)
+        if self.unanswered_ms is None:
+            return max(self.silent_ms + config.recovery_ms, self.postponed_ms)
+        return max(self.unanswered_ms + config.hung_ms, self.postponed_ms)
+
+
+def _is_shared(view: KeeperView) -> bool:
+    """Return True if standbys do not answer either, and no other one could take over."""
+    peers = [one for one in view.payloads.values() if not one.is_keeper_down]
+    has_fit = any(one.disk and one.disk.can_succeed and not one.is_unanswered for one in peers)
+    return any(one.is_unanswered for one in peers) and not has_fit
