@@ -92,6 +92,14 @@ SERVER_UNRESPONSIVE: Final = Condition(
     explains=(*WHILE_BEHIND, Pg.SERVER_UNREACHABLE),
     traits=Trait.NO_WAL_POSITION | Trait.OUTAGE_ON_PRIMARY,
 )
+UNRESPONSIVE_UNTIL_FAILOVER: Final = SERVER_UNRESPONSIVE.variant(
+    cause="the server does not respond; a failover begins in {left_s} s unless it recovers or "
+    "proves to be busy"
+)
+UNRESPONSIVE_BUT_KEPT: Final = SERVER_UNRESPONSIVE.variant(
+    cause="the server does not respond; the failover is postponed, because it is busy or the "
+    "standbys hang too"
+)
 UNSUPPORTED_VERSION: Final = Condition(
     Pg.UNSUPPORTED_VERSION,
     Severity.PROBLEM,

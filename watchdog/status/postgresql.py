@@ -89,6 +89,8 @@ class ServerFact(TypedDict):
     """For how many seconds the server's disk has completed no write; 0 if the disk works."""
     replaced_in_s: int | None
     """Seconds until a standby takes over because of the stalled disk; None if none would."""
+    given_up_in_s: int | None
+    """Seconds until a primary that does not respond is killed; 0 while that is postponed."""
 
 
 def server_fact(published: facts.Facts) -> ServerFact | None:

@@ -4,7 +4,7 @@ from collections.abc import Collection
 from typing import Final
 
 from watchdog.conditions.alarms import AlarmName
-from watchdog.conditions.catalog import has_trait
+from watchdog.conditions.catalog import CONDITIONS, has_trait
 from watchdog.conditions.codes import Code
 from watchdog.conditions.model import Trait
 from watchdog.providers.protocol import State
@@ -144,8 +144,13 @@ def handover_failure(body: StatusReply, before: str | None) -> str:
     alarms = body["alarms"] if body["local"] in (before, "") else []
     texts = [one["text"] for one in alarms if one["name"] == AlarmName.HANDOVER_FAILED]
     listed = (one for one in health.problems(body) if one["node"] == before)
-    texts += [one["text"] for one in listed if one["code"] == Code.HANDOVER_FAILED]
+    texts += [_with_own_remedy(one) for one in listed if one["code"] == Code.HANDOVER_FAILED]
     return texts[0] if texts else f"{before} remains the coordinator: see `quorumdog status` there"
+
+
+def _with_own_remedy(failure: FailoverProblem) -> str:
+    is_general = failure["remedy"] in ("", CONDITIONS[Code.HANDOVER_FAILED].remedy)
+    return failure["text"] if is_general else f"{failure['text']}: {failure['remedy']}"
 
 
 def _is_ready(body: StatusReply, successor: str, elapsed_s: float, needed_s: float) -> bool:

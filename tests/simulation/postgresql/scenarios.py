@@ -702,6 +702,25 @@ def shared_stalls_outlast_a_short_hang_timeout(world, alpha, beta):
     world.wait_until(EXPECTATION, lambda: beta.accepts_writes, 15 * SECOND)
 
 
+@scenario()
+def switchover_is_forced_while_the_disk_hangs(world, alpha, beta, gamma):
+    alpha.is_disk_hung = True
+    alpha.machine.command(Command.SWITCHOVER, beta.name)
+    request = {"event": "request", "verb": "evict", "node": alpha.name, "rid": 1}
+    gamma.machine.keeper.link.command(request)
+    world.wait_until(EXPECTATION, lambda: beta.accepts_writes or gamma.accepts_writes, FAILOVER_NS)
+
+
+@scenario("2w", falls_back=True)
+def outdated_standby_takes_over_from_a_hung_primary(world, alpha, beta):
+    beta.is_cut_off = True
+    world.wait_until(EXPECTATION, lambda: alpha.names_override == "", FAILOVER_NS)
+    alpha.instance.is_hung = True
+    world.advance(12 * SECOND)
+    beta.machine.keeper.accept_loss()
+    world.wait_until(EXPECTATION, lambda: beta.accepts_writes, 10 * SECOND)
+
+
 @scenario("2w", standby_count=0)
 def disk_hangs_during_a_switchover(world, alpha, beta):
     alpha.is_disk_hung = True

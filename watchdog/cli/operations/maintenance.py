@@ -174,7 +174,8 @@ def switchover_command(
     TO is the same as --to: a name from the configuration, or an address that `status` shows.
 
     A target that `status` shows to be unable to serve is refused. --force overrides that, but not a
-    drain, a failed check that makes it ineligible, or any guard against data loss.
+    drain, a failed check that makes it ineligible, or any guard against data loss. It also kills a
+    hung PostgreSQL primary, if the standbys have every acknowledged commit.
 
     PostgreSQL's logical replication slots that the move would lose are named first. On a terminal
     you must then confirm it.

@@ -144,6 +144,8 @@ def takeover_command(
     lost; confirm with --accept-loss. All other servers then become standbys, including a running
     primary, and the commits that only they have are discarded.
 
+    On a standby of a hung primary, it has that server killed, and a failover follows.
+
     It also applies to a former primary whose node was declared off, and may have served on in a
     split brain. Such a server is held like restored data: this command keeps its data, and
     `quorumdog rejoin` discards it.

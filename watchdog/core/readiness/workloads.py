@@ -62,7 +62,7 @@ def _problem(found: NodeProblem, *, is_leader: bool) -> Problem:
 
 
 def _of_fact(row: CoreNodeStatus, *, is_leader: bool) -> Problem | None:
-    """Return the problem of a primary whose disk hangs, or of a standby that is rejoining.
+    """Return the problem of a hung primary, or of a standby that is rejoining.
 
     Their texts contain a countdown or progress, so they are built here from the latest figures.
     """
@@ -72,6 +72,9 @@ def _of_fact(row: CoreNodeStatus, *, is_leader: bool) -> Problem | None:
         hung = server.DISK_HUNG_UNTIL_FAILOVER if left_s else server.DISK_HUNG_WITHOUT_SUCCESSOR
         report = hung.report(stalled_s=fact["stalled_s"], left_s=left_s)
         return _problem(NodeProblem(name, *report), is_leader=True)
+    if fact and is_leader and (due_s := fact["given_up_in_s"]) is not None:
+        silent = server.UNRESPONSIVE_UNTIL_FAILOVER if due_s else server.UNRESPONSIVE_BUT_KEPT
+        return _problem(NodeProblem(name, *silent.report(left_s=due_s)), is_leader=True)
     if fact and not is_leader and fact["detail"]:
         report = server.REJOINING.report(activity=fact["role"], step=fact["detail"])
         problem = _problem(NodeProblem(name, *report), is_leader=False)

@@ -24,6 +24,7 @@ from watchdog.resources.postgresql.rules.cluster_state import ClusterState, Serv
 from watchdog.resources.postgresql.rules.machine import (
     commands,
     events,
+    eviction,
     list_effect,
     report,
     restart,
@@ -194,6 +195,7 @@ class Keeper:
     ) -> None:
         self._retests: asyncio.Queue[Mapping[str, Any]] = asyncio.Queue(RETESTS_MAX)
         self._restart_error = ""
+        self._eviction_timer: asyncio.TimerHandle | None = None
         self._sampling = asyncio.Lock()
         self._fact: postgresql.ServerFact | None = None
         self._samples = itertools.count()
@@ -272,11 +274,16 @@ class Keeper:
             self._retests.put_nowait(command)
         if verb == "restart" and self._node is not None:
             self._request_restart(command, self._node)
+        if verb == "evict" and self._node is not None:
+            self._request_eviction(command["node"])
+            self._node.reply(command, "", ok=True)
         if verb not in ("takeover", "rejoin") or self._node is None:
             return
         reply = (commands.take_over if verb == "takeover" else commands.rejoin)(self.machine)
         if isinstance(reply, commands.Offer) and is_accepted:
             self._step(reply.consent)
+            if reply.consent is events.Consent.EVICT_PRIMARY:
+                self._expire_eviction_later()
         is_done, why = isinstance(reply, commands.Offer), reply.text.replace("\n", "; ")
         if verb == "takeover":
             self._log.warning("takeover_ordered", is_done=is_done, is_accepted=is_accepted, why=why)
@@ -284,6 +291,24 @@ class Keeper:
             self._log.warning("rejoin_ordered", is_done=is_done, is_accepted=is_accepted, why=why)
         self._node.reply(command, reply.text, ok=is_done)
         self._on_change()
+
+    def _request_eviction(self, node: str) -> None:
+        record = self.machine.view.last_record
+        if record is not None and record.node == node:
+            self._step(events.SwitchoverForced(record.epoch))
+            self._expire_eviction_later()
+            self._on_change()
+
+    def _expire_eviction_later(self) -> None:
+        """This needs a timer, because a witness has no polls that would advance the rules' time."""
+
+        def expire() -> None:
+            self._step(events.EvictionExpired())
+            self._on_change()
+
+        if self._eviction_timer is not None:
+            self._eviction_timer.cancel()
+        self._eviction_timer = asyncio.get_running_loop().call_later(eviction.VALID_S, expire)
 
     def _request_restart(self, command: Mapping[str, Any], node: NodeChannel) -> None:
         view = self.machine.view
@@ -450,6 +475,7 @@ class Keeper:
             self._controller.progress if self._controller and action is not None else "",
             is_held=machine.hold.problem(machine.view) is not None,
             has_successor=machine.disks.will_replace_primary(machine.view),
+            given_up_in_s=report.given_up_in_s(machine, clock.now_ms()),
         )
 
     async def _save_loop(self) -> None:

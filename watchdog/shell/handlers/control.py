@@ -15,6 +15,7 @@ switchovers and a restarted health-check process would all fail.
 """
 
 import asyncio
+import contextlib
 import os
 import socket
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping
@@ -82,6 +83,7 @@ from watchdog.timing.instant import MS
 from watchdog.wire.fields import BY_SIZE_MAX
 
 NO_EPOCH: Final = 0
+EVICT_WAIT_S: Final = 1.0
 
 
 class Subscribers:
@@ -455,7 +457,12 @@ class ControlHandler:
             return bad("; ".join(filter(None, error.args)))
         if verb.dry_run:
             return ok({"MESSAGE": f"{target} would take over from {body['coordinator']}"})
-        return await self._command_core(client, Command.SWITCHOVER, target, verb.reason)
+        reply = await self._command_core(client, Command.SWITCHOVER, target, verb.reason)
+        if verb.force and reply.kind == OK and self._plan.node.postgresql is not None:
+            with contextlib.suppress(TimeoutError):  # a keeper of 0.5.0 or older does not answer
+                async with asyncio.timeout(EVICT_WAIT_S):
+                    await self._lifecheck.ask_keeper("evict", {"node": body["coordinator"]})
+        return reply
 
     async def _change_check(
         self, client: Client, verb: str, name: str, settings: Mapping[str, str]

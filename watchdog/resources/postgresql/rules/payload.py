@@ -153,6 +153,13 @@ class StandbyDisk(NamedTuple):
     """The standby could be promoted now."""
 
 
+class Eviction(NamedTuple):
+    """An operator asks the coordinator of `epoch` to give up its primary if that hangs."""
+
+    epoch: int
+    accepts_loss: bool
+
+
 class KeeperPayload(NamedTuple):
     """The state that a PostgreSQL manager sends to its peers. `record` names the latest primary."""
 
@@ -208,6 +215,9 @@ class KeeperPayload(NamedTuple):
     """During a switchover: a promotion of the sender's standby would wait for a checkpoint."""
     is_unanswered: bool = False
     """The sender's server has not answered its latest poll."""
+    is_hung: bool = False
+    """The sender's primary does not respond, or its disk has stalled."""
+    eviction: Eviction | None = None
 
     @property
     def is_keeper_down(self) -> bool:
@@ -263,6 +273,8 @@ def write(payload: KeeperPayload) -> str:
         "lacks_standbys": payload.lacks_standbys,
         "awaits_proof": payload.awaits_list_proof,
         "unanswered": payload.is_unanswered,
+        "hung": payload.is_hung,
+        "eviction": payload.eviction,
         "pair": payload.pair,
         "fallback": payload.fallback,
         "restored": payload.is_restored,
@@ -318,6 +330,13 @@ def _disk(value: object) -> StandbyDisk | None:
     return None
 
 
+def _eviction(value: object) -> Eviction | None:
+    match value:
+        case [int(epoch), bool(accepts_loss), *_]:
+            return Eviction(epoch, accepts_loss)
+    return None
+
+
 def _extent(value: object) -> WalExtent | None:
     match value:
         case [int(system), int(timeline), int(position), [*rows], *_]:
@@ -360,6 +379,8 @@ def read(text: str, node: str) -> KeeperPayload | None:
         lacks_standbys=extension.get("lacks_standbys") is True,
         awaits_list_proof=extension.get("awaits_proof") is True,
         is_unanswered=extension.get("unanswered") is True,
+        is_hung=extension.get("hung") is True,
+        eviction=_eviction(extension.get("eviction")),
         pair=pair_report_of(extension.get("pair")),
         fallback=_fallback(extension.get("fallback")),
         is_restored=extension.get("restored") is True,

@@ -224,6 +224,17 @@ class ServerState(NamedTuple):
         is_close = self.backlog <= BACKLOG_SMALL or self.replay is ReplayState.IDLE
         return self.is_end_known and is_close
 
+    def ruled_out(self, why: str) -> "ServerState":
+        """Return the state of a server that does not respond, with what the files have shown."""
+        return ServerState(
+            ServerRole.STARTING,
+            why,
+            disk=self.disk,
+            origin=self.origin,
+            unreadable=self.unreadable,
+            written=self.written,
+        )
+
     def with_idle_carried_over(self, earlier: "ServerState") -> "ServerState":
         """Return this state with replay marked idle, if it was idle `earlier` and has not moved.
 

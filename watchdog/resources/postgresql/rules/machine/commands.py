@@ -2,11 +2,17 @@
 
 from typing import Final, NamedTuple
 
-from watchdog.resources.postgresql.rules.machine import eligibility, restore, selection
+from watchdog.resources.postgresql.rules.machine import (
+    disks,
+    eligibility,
+    eviction,
+    restore,
+    selection,
+)
 from watchdog.resources.postgresql.rules.machine.events import Consent
 from watchdog.resources.postgresql.rules.machine.state import KeeperState
 from watchdog.resources.postgresql.rules.machine.view import Blocker, KeeperView
-from watchdog.resources.postgresql.rules.server import WalExtent, text_of
+from watchdog.resources.postgresql.rules.server import PrimaryRecord, WalExtent, text_of
 
 PAUSED: Final = Blocker("the cluster is paused: run `quorumdog resume` first")
 
@@ -52,9 +58,14 @@ def _promote_standby(state: KeeperState) -> Offer | Blocker:
         return Blocker(f"the local server is not a standby: {server.why or server.role.value}")
     if record is None:
         return Blocker("the cluster has had no primary yet; run `select pg_promote()` once")
+    if eviction.is_primary_hung(view):
+        return _replace_hung_primary(view, record)
     if cluster.coordinator is not None or view.has_primary(record):
         leader = cluster.coordinator or record.node
-        return Blocker(f"{leader} leads: use `quorumdog switchover`, which loses no data")
+        return Blocker(
+            f"{leader} leads: use `quorumdog switchover`, which loses no data. "
+            "If its server has just begun to hang, try again when `quorumdog status` shows that"
+        )
     if eligibility.standby_blocker(state) is None:
         return Blocker("this node is already eligible, so no takeover is needed")
     lag = selection.known_lag(view)
@@ -66,6 +77,19 @@ def _promote_standby(state: KeeperState) -> Offer | Blocker:
         return Offer(text, Consent.PROMOTE_STANDBY)
     writer = cluster.pair_peer if record.node == view.node and cluster.two_node else record.node
     return Offer(_loss_text(view, writer, known), Consent.PROMOTE_STANDBY)
+
+
+def _replace_hung_primary(view: KeeperView, record: PrimaryRecord) -> Offer | Blocker:
+    if view.cluster.paused:
+        return PAUSED
+    is_fit = view.poll.is_known and view.is_standby_on(record) and disks.blocker(view) is None
+    if not (is_fit and view.cluster.eligible):
+        return Blocker("this standby cannot take over now: see `quorumdog status`")
+    loss = _loss_text(view, record.node, "an unknown number of commits")
+    kill = f"the hung primary on {record.node} is killed, unless it recovers first"
+    return Offer(
+        f"{kill}; a better standby is preferred to this one\n{loss}", Consent.EVICT_PRIMARY
+    )
 
 
 def _declaration_blocker(state: KeeperState) -> Blocker | None:

@@ -14,7 +14,6 @@ from watchdog.resources.postgresql.rules.machine.view import Blocker, KeeperView
 from watchdog.resources.postgresql.rules.payload import StandbyDisk
 from watchdog.resources.postgresql.rules.server import (
     PrimaryRecord,
-    ServerRole,
     ServerState,
 )
 
@@ -50,7 +49,7 @@ class DiskWatch(NamedTuple):
         peers = (one.disk.sync_ms for one in view.payloads.values() if one.disk)
         # A limit must not shrink under the failover or switchover that relies on it.
         sync_ms = _rounded(max(0 if is_settled else self.sync_ms, disk.sync_ms, assumed_ms, *peers))
-        is_replaceable = disk.stalled_ms > 0 and _has_successor(view)
+        is_replaceable = disk.stalled_ms > 0 and has_successor(view)
         return DiskWatch(view.since(self.successor_ms, holds=is_replaceable), assumed_ms, sync_ms)
 
     def will_replace_primary(self, view: KeeperView) -> bool:
@@ -59,17 +58,10 @@ class DiskWatch(NamedTuple):
 
     def effective_poll(self, view: KeeperView, poll: ServerState) -> ServerState:
         """Return `poll`, or "not responding" if a missing volume or a hung disk rules it out."""
-        silent = ServerState(
-            ServerRole.STARTING,
-            disk=poll.disk,
-            origin=poll.origin,
-            unreadable=poll.unreadable,
-            written=poll.written,
-        )
         if poll.lacks_data:
-            return silent._replace(why="its data is incomplete")
+            return poll.ruled_out("its data is incomplete")
         if poll.disk.is_hung and self.will_replace_primary(view):
-            return silent._replace(why=DISK_HUNG.format(poll.disk.hung_ms // 1000))
+            return poll.ruled_out(DISK_HUNG.format(poll.disk.hung_ms // 1000))
         return poll
 
     def must_keep_primary(self, view: KeeperView, poll: ServerState) -> bool:
@@ -94,7 +86,7 @@ def blocker(view: KeeperView) -> Blocker | None:
     return None
 
 
-def _has_successor(view: KeeperView) -> bool:
+def has_successor(view: KeeperView) -> bool:
     """Return True if the standbys with working disks would suffice for a failover."""
     record = view.stored.record
     if record is None or not view.has_claimed or view.stored.is_alone:

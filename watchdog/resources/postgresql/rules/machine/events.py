@@ -86,10 +86,21 @@ class ListIgnored(NamedTuple):
     """The commit of a `ListTest` has returned, although no listed standby has flushed it."""
 
 
+class SwitchoverForced(NamedTuple):
+    """The coordinator of `epoch` has accepted a `switchover --force` from this node."""
+
+    epoch: int
+
+
+class EvictionExpired(NamedTuple):
+    """An operator's request to replace a hung primary is too old to be obeyed."""
+
+
 class Consent(Enum):
     """What an operator has permitted with `--accept-loss`."""
 
     PROMOTE_STANDBY = auto()
+    EVICT_PRIMARY = auto()
     LEAD_WITHOUT_PEER = auto()
     KEEP_RESTORED = auto()
     DISCARD_RESTORED = auto()
@@ -110,5 +121,7 @@ Event = (
     | AnswersOverdue
     | Checkpointed
     | ListIgnored
+    | SwitchoverForced
+    | EvictionExpired
     | Consent
 )

@@ -23,7 +23,7 @@ from watchdog.resources.postgresql.rules.actions import (
     ShutDown,
 )
 from watchdog.resources.postgresql.rules.choice import Drawback, rank_of
-from watchdog.resources.postgresql.rules.machine import disks, events, list_effect
+from watchdog.resources.postgresql.rules.machine import disks, events, eviction, list_effect
 from watchdog.resources.postgresql.rules.machine.phases import (
     AwaitingSuccessor,
     Chosen,
@@ -87,6 +87,11 @@ def _result(state: KeeperState, phase: HandingOver) -> HandoverProgress:
     view, known = state.view, phase.handover.result
     successors, done = _successors(view, phase), HandoverProgress(done=phase.handover.request)
     if not isinstance(phase, AwaitingSuccessor):
+        if not known.failure and _is_refused_as_hung(state):
+            is_late = view.has_lasted(phase.handover.since_ms, FOLLOW_MS)
+            if is_late and not state.polls.is_evicted:
+                return done._replace(failure=eviction.refusal(view))
+            return known
         if known.failure or not _is_late(state, phase):
             return known
         if not _can_shut_down(view):
@@ -101,6 +106,11 @@ def _result(state: KeeperState, phase: HandingOver) -> HandoverProgress:
     if _is_late(state, phase):
         return done._replace(failure=_failure(view, phase))
     return HandoverProgress()
+
+
+def _is_refused_as_hung(state: KeeperState) -> bool:
+    """A shutdown would hang too. A node that must step down tries it anyway."""
+    return eviction.is_hung(state, state.view.poll) and not state.view.cluster.must
 
 
 def _is_late(state: KeeperState, phase: HandingOver) -> bool:
@@ -197,7 +207,7 @@ def due_action(state: KeeperState) -> Action | None:
     if not isinstance(phase, Comparing) or not _can_shut_down(view):
         return None
     handover = phase.handover
-    if handover.result.failure:
+    if handover.result.failure or _is_refused_as_hung(state):
         return None
     if view.cluster.must and _is_last_automatic(view):
         return None if handover.result.done else ReleaseServer(phase.epoch)
@@ -227,7 +237,7 @@ def is_excused(state: KeeperState) -> bool:
         since_ms = phase.since_ms
     elif isinstance(phase, Chosen | Committed):
         since_ms = phase.promotion.resumed_ms
-    if since_ms is None or view.poll.disk.is_hung:
+    if since_ms is None or view.poll.disk.is_hung or state.polls.is_evicted:
         return False
     is_in_time = not view.has_lasted(since_ms, RESUME_MS)
     if is_acting(state) or view.poll.is_shut_down:

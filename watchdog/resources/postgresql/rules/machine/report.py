@@ -9,6 +9,7 @@ from watchdog.resources.postgresql.rules.choice import Drawback
 from watchdog.resources.postgresql.rules.cluster_state import PairState
 from watchdog.resources.postgresql.rules.machine import (
     eligibility,
+    eviction,
     fallback,
     handover,
     list_effect,
@@ -33,6 +34,8 @@ COARSE: Final = 1 << 20
 """Outside a failover, nodes pass on the primary's WAL position rounded down to a multiple of this,
 so that their heartbeats rarely change. A standby that was cut off can then learn its lag from any
 node, even a witness."""
+BRIEF_MS: Final = 5_000
+"""`status` shows no countdown for a crash recovery that is shorter than this."""
 HELD_BACK: Final = Drawback.DELAYED | Drawback.PAUSED
 
 
@@ -99,6 +102,8 @@ def _payload(state: KeeperState, record: PrimaryRecord) -> KeeperPayload:
         policy=stored.policy and view.policy,
         unlock_notice=state.unlock_notice or 0,
         is_confirmed=state.is_confirmed,
+        is_hung=eviction.is_hung(state, view.poll),
+        eviction=state.eviction,
         lacks_standbys=_lacks_standbys(view),
         is_declared=state.hold.is_declared and view.cluster.eligible,
         declared_in=stored.declared_in,
@@ -175,6 +180,16 @@ def primary_node(state: KeeperState) -> str | None:
     if view.leads:
         return record.node if state.is_confirmed else None
     return record.node if view.is_led or not view.config.is_automatic else None
+
+
+def given_up_in_s(state: KeeperState, now_ms: int) -> int | None:
+    """Return the value of `ServerFact.given_up_in_s`."""
+    view, due_ms = state.view, state.hang.due_ms(state.view)
+    if due_ms is None or eligibility.is_excused(state) or not eviction.is_hung(state, view.poll):
+        return None
+    if view.poll.unanswered is None and not view.has_lasted(state.hang.silent_ms, BRIEF_MS):
+        return None
+    return 0 if state.hang.is_postponed else max(1, (due_ms - now_ms) // 1000)
 
 
 def restart_epoch(view: KeeperView) -> int | None:

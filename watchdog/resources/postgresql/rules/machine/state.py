@@ -15,7 +15,7 @@ from watchdog.resources.postgresql.rules.machine.restore import RestoreHold
 from watchdog.resources.postgresql.rules.machine.standby import StandbyHistory
 from watchdog.resources.postgresql.rules.machine.unlock_notice import ASSUMED
 from watchdog.resources.postgresql.rules.machine.view import KeeperConfig, KeeperView
-from watchdog.resources.postgresql.rules.payload import Token
+from watchdog.resources.postgresql.rules.payload import Eviction, Token
 from watchdog.resources.postgresql.rules.server import (
     KeeperRecord,
     PrimaryRecord,
@@ -48,6 +48,8 @@ class PollHistory(NamedTuple):
     """A cluster pause has ended since the last poll, so the server may have been started."""
     read_ms: int = 0
     """When a poll, finished or not, last tried to find the end of the local WAL."""
+    is_evicted: bool = False
+    """The latest poll has given the local primary up at an operator's request."""
 
 
 class Rejoined(NamedTuple):
@@ -82,6 +84,8 @@ class KeeperState(NamedTuple):
     hold: RestoreHold = RestoreHold()
     disks: DiskWatch = DiskWatch()
     hang: HangWatch = HangWatch()
+    eviction: Eviction | None = None
+    """The request of an operator on this node."""
     barrier: PolicyBarrier | None = None
     unlock_notice: int | None = None
     """Set while the recorded primary may lack its start lock; see `unlock_notice`."""

@@ -15,6 +15,7 @@ from watchdog.resources.postgresql.rules.machine import (
     commit_policy,
     eligibility,
     events,
+    eviction,
     handover,
     invariants,
     list_effect,
@@ -44,7 +45,7 @@ from watchdog.resources.postgresql.rules.server import (
 def step(state: KeeperState, event: events.Event) -> KeeperState:
     before = state.view
     state = primary_position.updated(_with_list_effect(_with_event(state, event), event))
-    state = _with_histories(state, event, before)
+    state = eviction.with_event(_with_histories(state, event, before), event)
     state = transitions.settled(handover.with_event(state, event), event)
     if _is_agreed(state):
         state = transitions.settled(_with_confirmation(state), event)
@@ -86,6 +87,8 @@ def _with_event(state: KeeperState, event: events.Event) -> KeeperState:
             | events.UnlockWanted()
             | events.Checkpointed()
             | events.ListIgnored()
+            | events.SwitchoverForced()
+            | events.EvictionExpired()
         ):
             return state
         case _:
@@ -110,7 +113,8 @@ def _with_poll(state: KeeperState, polled: ServerState, now_ms: int) -> KeeperSt
     polled = polled.with_idle_carried_over(view.poll)
     if polled.unreadable is not None:
         polled = polled._replace(origin=view.poll.origin)
-    poll = disks.effective_poll(view, polled)
+    is_evicted = eviction.is_due(state, polled)
+    poll = polled.ruled_out(eviction.EVICTED) if is_evicted else disks.effective_poll(view, polled)
     view = view._replace(poll=poll)
     hang = state.hang.after_poll(view, awaits_disk=disks.must_keep_primary(view, poll))
     # A server that is briefly unresponsive keeps its last known role, so that crash recovery or a
@@ -128,6 +132,7 @@ def _with_poll(state: KeeperState, polled: ServerState, now_ms: int) -> KeeperSt
         has_concluded=state.polls.has_concluded or is_conclusive or is_given_up,
         rival_polls=rival_polls,
         sampled_ms=state.polls.sampled_ms,
+        is_evicted=is_evicted,
     )
     return state._replace(view=view, polls=polls, hang=hang)
 

@@ -1,0 +1,84 @@
+"""An operator replaces a hung primary."""
+
+from tests.unit.watchdog.resources.postgresql.rules.machine.situations import (
+    EPOCH,
+    NOW,
+    PRIMARY,
+    RECORD,
+    SILENT,
+    cases,
+    elected,
+    handing_over,
+    leader,
+    standby,
+    vary,
+)
+from tests.unit.watchdog.resources.postgresql.rules.machine.test_disks import (
+    FIT,
+    KEEPER_DOWN,
+    SYNCHRONOUS,
+)
+from tests.unit.watchdog.resources.postgresql.rules.machine.test_hang import BUSY, HUNG, STALLED
+from tests.unit.watchdog.resources.postgresql.rules.machine.test_step import polled, told
+from watchdog.resources.postgresql.rules.machine import commands, events, handover, phases, report
+from watchdog.resources.postgresql.rules.machine.step import step
+from watchdog.resources.postgresql.rules.machine.view import Blocker
+from watchdog.resources.postgresql.rules.payload import Eviction
+
+FORCED, ACCEPTED = Eviction(EPOCH, accepts_loss=False), Eviction(EPOCH, accepts_loss=True)
+LOSSLESS = {"stored": SYNCHRONOUS, "b": FIT._replace(eviction=FORCED), "c": FIT}
+
+
+@cases(
+    ("server", "changes", "is_killed"),
+    hung=(HUNG, {}, True),
+    busy=(BUSY, {}, True),
+    recovering=(SILENT, {}, True),
+    stalled_disk=(PRIMARY._replace(disk=STALLED), {}, True),
+    healthy=(PRIMARY, {"eviction": ACCEPTED}, False),
+    paused=(HUNG, {"paused": True}, False),
+    asynchronous=(HUNG, {"policy": None}, False),
+    list_cleared_in_the_files=(HUNG._replace(names_in_files=""), {}, False),
+    outdated_standby=(HUNG, {"is_alone": True}, False),
+    missing_standby=(HUNG, {"c": None}, False),
+    hung_standby=(HUNG, {"c": {"is_unanswered": True}}, False),
+    other_epoch=(HUNG, {"b": {"eviction": {"epoch": EPOCH - 1}}}, False),
+    stale_request=(HUNG, {"b": {"eviction": ACCEPTED, "published": KEEPER_DOWN}}, False),
+)
+def test_force_kills_only_a_hung_primary_whose_commits_are_safe(server, changes, is_killed):
+    state = polled(vary(leader(**LOSSLESS), **changes), server)
+    assert (report.report_of(state).ineligible is not None) == is_killed
+
+
+def test_force_does_not_interrupt_a_clean_shutdown():
+    assert polled(handing_over(phases.ShuttingDown, **LOSSLESS), SILENT).view.is_primary
+
+
+def test_a_refused_switchover_names_a_takeover_that_works():
+    a = polled(handing_over(phases.Comparing, b=FIT, eviction=FORCED), HUNG, every_ms=5000)
+    assert "takeover --accept-loss" in handover.progress(a).failure
+    b = told(standby(), a=report.report_of(a).payload)
+    b = step(b, commands.take_over(b).consent)
+    assert not polled(told(a, b=report.report_of(b).payload), HUNG).view.is_primary
+
+
+@cases("changes", paused={"paused": True}, drained={"eligible": False}, hung={"poll": HUNG})
+def test_a_standby_that_cannot_lead_has_no_primary_killed(changes):
+    assert isinstance(commands.take_over(standby(a={"is_hung": True}, **changes)), Blocker)
+
+
+def test_a_consent_lapses_with_time_and_when_the_primary_recovers():
+    state = step(standby(a={"is_hung": True}), events.Consent.EVICT_PRIMARY)
+    assert (state.eviction, state.standby.may_lose) == (ACCEPTED, None)
+    assert told(state, a={"is_hung": False}).eviction is None
+    assert step(state, events.EvictionExpired()).eviction is None
+
+
+def test_a_consent_is_used_only_if_the_failover_has_no_candidate():
+    assert told(elected(eviction=ACCEPTED)).standby.may_lose is None
+    assert told(elected(eviction=ACCEPTED, lag_max=0, reached=5000)).standby.may_lose == RECORD
+
+
+@cases(("server", "left_s"), hung=(HUNG, 25), busy=(BUSY, 0), healthy=(PRIMARY, None))
+def test_status_learns_when_the_failover_is_due(server, left_s):
+    assert report.given_up_in_s(polled(leader(), server), NOW + 1000) == left_s
