@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 from watchdog.resources.postgresql.rules.actions import Detach, Follow, Promote
 from watchdog.resources.postgresql.rules.choice import Candidate, LastPrimary, choose
-from watchdog.resources.postgresql.rules.machine.events import ActionFailed, Event
+from watchdog.resources.postgresql.rules.machine.events import ActionFailed, Event, Polled
 from watchdog.resources.postgresql.rules.machine.view import Blocker, KeeperView
 from watchdog.resources.postgresql.rules.payload import StandbyDisk
 from watchdog.resources.postgresql.rules.server import (
@@ -49,7 +49,9 @@ class DiskWatch(NamedTuple):
         peers = (one.disk.sync_ms for one in view.payloads.values() if one.disk)
         # A limit must not shrink under the failover or switchover that relies on it.
         sync_ms = _rounded(max(0 if is_settled else self.sync_ms, disk.sync_ms, assumed_ms, *peers))
-        is_replaceable = disk.stalled_ms > 0 and has_successor(view)
+        # Only a poll starts the wait: while one hangs, the time of `view` is seconds old.
+        is_timed = self.successor_ms is not None or isinstance(event, Polled)
+        is_replaceable = is_timed and disk.stalled_ms > 0 and has_successor(view)
         return DiskWatch(view.since(self.successor_ms, holds=is_replaceable), assumed_ms, sync_ms)
 
     def will_replace_primary(self, view: KeeperView) -> bool:
