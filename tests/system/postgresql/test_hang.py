@@ -14,16 +14,19 @@ from tests.system.postgresql.test_replay import command
 from watchdog.cli.demo.lab import VIP
 from watchdog.resources.postgresql.rules.machine.eviction import EVICTED
 
-OPTIONS = 'synchronous_fallback = true\nhang_timeout = "10s"\n'
+STANDBYS = "ANY 1 (alpha, beta)"
+OPTIONS = 'synchronous_fallback = true\nhang_timeout = "%s"\n'
 BLOCKS_LOGINS = """do $$ begin lock pg_authid;
-while clock_timestamp() < now() + '18 s' loop
-  perform count(*) from generate_series(1, 50000); perform pg_sleep(0.04);
+perform pg_terminate_backend(pid) from pg_stat_activity  -- so the keeper logs in at once
+  where backend_type = 'client backend' and pid <> pg_backend_pid();
+while clock_timestamp() < now() + '13 s' loop
+  perform count(*) from generate_series(1, 50000); perform pg_sleep(0.02);
 end loop; end $$"""
 
 
 def test_only_a_primary_that_hangs_alone_is_replaced():
     with (
-        site("auto", "ANY 1 (alpha, beta)", "gamma", OPTIONS) as (cluster, databases),
+        site("auto", STANDBYS, "gamma", OPTIONS % "10s") as (cluster, databases),
         ExitStack() as stack,
     ):
         alpha, beta = (databases.instance(name).postmaster_pid() for name in ("alpha", "beta"))
@@ -45,25 +48,30 @@ def test_only_a_primary_that_hangs_alone_is_replaced():
         wait_for_insert(cluster, databases, 2)
         took_s = time.monotonic() - began
         expect_in_time(took_s < 15, f"no write for {took_s:.1f} s")
-
-        cluster.wait_healthy(60)
-        os.kill(databases.instance("beta").postmaster_pid(), signal.SIGSTOP)
-        forced = command(cluster, "gamma", "switchover", "--force", "--wait")
-        assert forced.returncode == 0, forced
-        assert EVICTED in cluster.log("beta")
         expect_rows({1, 2}, rows(databases))
 
 
-def test_the_remedy_of_a_refused_switchover_replaces_an_asynchronous_primary():
-    with site("auto", witness="gamma") as (cluster, databases):
+def test_force_replaces_a_synchronous_primary_and_otherwise_names_a_remedy_that_works():
+    """The long timeout keeps the automatic failover from overtaking a slow command."""
+    with site("auto", STANDBYS, "gamma", OPTIONS % "300s") as (cluster, databases):
         cluster.wait_healthy(60)
+        wait_for_insert(cluster, databases, 1)
         os.kill(databases.instance("alpha").postmaster_pid(), signal.SIGSTOP)
+        forced = command(cluster, "gamma", "switchover", "--force", "--wait")
+        assert forced.returncode == 0, forced
+        assert EVICTED in cluster.log("alpha")
+
+        cluster.wait_healthy(60)
+        databases.query(VIP, "alter system set synchronous_commit = local")
+        databases.query(VIP, "select pg_reload_conf()")
+        os.kill(databases.instance("beta").postmaster_pid(), signal.SIGSTOP)
         refused = command(cluster, "gamma", "switchover", "--force", "--wait")
         assert "`quorumdog takeover --accept-loss`" in refused.stderr
         cluster.wait(
-            "the countdown", lambda: "a failover begins in" in str(cluster.status("beta")), 10
+            "the countdown", lambda: "a failover begins in" in str(cluster.status("alpha")), 30
         )
-        assert command(cluster, "beta", "takeover", "--accept-loss").returncode == 0
-        cluster.wait("the failover", lambda: cluster.holding() == {"beta"}, 30)
-        assert EVICTED in cluster.log("alpha")
-        wait_for_insert(cluster, databases, 1)
+        assert command(cluster, "alpha", "takeover", "--accept-loss").returncode == 0
+        cluster.wait("the failover", lambda: cluster.holding() == {"alpha"}, 30)
+        assert EVICTED in cluster.log("beta")
+        wait_for_insert(cluster, databases, 2)
+        expect_rows({1, 2}, rows(databases))

@@ -175,7 +175,8 @@ def switchover_command(
 
     A target that `status` shows to be unable to serve is refused. --force overrides that, but not a
     drain, a failed check that makes it ineligible, or any guard against data loss. It also kills a
-    hung PostgreSQL primary, if the standbys have every acknowledged commit.
+    hung PostgreSQL primary, if the standbys have every synchronous commit. As in any failover, a
+    session that has lowered `synchronous_commit` may then lose commits.
 
     PostgreSQL's logical replication slots that the move would lose are named first. On a terminal
     you must then confirm it.

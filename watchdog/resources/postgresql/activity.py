@@ -1,14 +1,24 @@
 """Tells a busy server from a hung one by its processes, when it does not answer a poll."""
 
+import re
 from collections.abc import Mapping
-from typing import Final
+from pathlib import Path
+from typing import Final, NamedTuple
 
 from watchdog.system import procfs
-from watchdog.system.procfs import ProcStat
 
 BUSY_CPU_MS: Final = 250
 """More CPU time than the processes of an idle server use between two polls."""
-Sample = Mapping[int, ProcStat]
+
+
+class ProcessUsage(NamedTuple):
+    state: str
+    cpu_ms: int
+    switches: int
+    """Context switches. They advance during slow I/O, but not during a wait that never ends."""
+
+
+Sample = Mapping[int, ProcessUsage]
 
 
 def is_blocked(pid: int) -> bool:
@@ -23,22 +33,55 @@ def sample(postmaster: int) -> Sample:
         pids = [postmaster, *procfs.checked_children(postmaster)]
     except OSError:
         return {}
-    return {pid: found for pid in pids if (found := procfs.stat(pid))}
+    return {pid: found for pid in pids if (found := _usage(pid))}
+
+
+def _usage(pid: int) -> ProcessUsage | None:
+    if (found := procfs.stat(pid)) is None:
+        return None
+    try:
+        status = Path(f"/proc/{pid}/status").read_bytes()
+    except OSError:
+        return None
+    switches = sum(map(int, re.findall(rb"ctxt_switches:\s*(\d+)", status)))
+    return ProcessUsage(found.state, int(found.cpu_ticks * procfs.TICK_MS), switches)
 
 
 def is_busy(postmaster: int, before: Sample, after: Sample) -> bool:
     """Return True if the postmaster still accepts connections, and the server is working.
 
     Neither suffices: open sessions keep working under a frozen postmaster, and a postmaster keeps
-    forking backends that all wait for a frozen one. The disk probe judges a wait for I/O.
+    forking backends that all wait for a frozen one.
     """
     if postmaster not in before or postmaster not in after:
         return False
-    used = {
-        pid: one.cpu_ticks - before[pid].cpu_ticks for pid, one in after.items() if pid in before
+    used, active = _used_ms(before, after), _active(before, after)
+    is_starved = postmaster in active and used[postmaster] < BUSY_CPU_MS
+    has_forked = bool(after.keys() - before.keys())
+    return is_starved or (has_forked and (bool(active) or sum(used.values()) >= BUSY_CPU_MS))
+
+
+def may_spin(before: Sample, after: Sample) -> bool:
+    """Return True if one process uses the CPU while all others are idle."""
+    used = _used_ms(before, after)
+    working = {pid for pid, ms in used.items() if ms >= BUSY_CPU_MS}
+    others_ms = sum(ms for pid, ms in used.items() if pid not in working)
+    return len(working) == 1 and _active(before, after) <= working and others_ms < BUSY_CPU_MS
+
+
+def _used_ms(before: Sample, after: Sample) -> dict[int, int]:
+    return {
+        pid: x.cpu_ms - (before[pid].cpu_ms if pid in before else 0) for pid, x in after.items()
     }
-    is_starved = after[postmaster].state == "R" and used[postmaster] * procfs.TICK_MS < BUSY_CPU_MS
-    has_forked = len(after) > len(used)
-    is_active = any(one.state in ("R", "D") for one in after.values())
-    has_worked = sum(used.values()) * procfs.TICK_MS >= BUSY_CPU_MS
-    return is_starved or (has_forked and (is_active or has_worked))
+
+
+def _active(before: Sample, after: Sample) -> set[int]:
+    """Return the processes that are runnable, or wait for I/O and have run since `before`.
+
+    A new process in such a wait shows no progress: each login may block on the same dead file.
+    """
+    return {
+        pid
+        for pid, one in after.items()
+        if one.state == "R" or (one.state == "D" and before.get(pid, one) != one)
+    }

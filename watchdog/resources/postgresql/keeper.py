@@ -296,7 +296,8 @@ class Keeper:
         record = self.machine.view.last_record
         if record is not None and record.node == node:
             self._step(events.SwitchoverForced(record.epoch))
-            self._expire_eviction_later()
+            if (request := self.machine.eviction) and not request.accepts_loss:
+                self._expire_eviction_later()  # --force must not prolong an accepted loss
             self._on_change()
 
     def _expire_eviction_later(self) -> None:

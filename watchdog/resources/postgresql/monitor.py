@@ -207,7 +207,9 @@ class ServerMonitor:
             return server
         self._processes = activity.sample(self._last_found.pid)
         is_busy = activity.is_busy(self._last_found.pid, before, self._processes)
-        return server._replace(unanswered=server.unanswered._replace(is_busy=is_busy))
+        may_spin = activity.may_spin(before, self._processes)
+        unanswered = server.unanswered._replace(is_busy=is_busy, may_spin=may_spin)
+        return server._replace(unanswered=unanswered)
 
     async def _timed_out(self) -> ServerState:
         """Tell a hung server, which may be restarted, from hung reads, which may hide a restore."""

@@ -141,6 +141,8 @@ class Unanswered(NamedTuple):
     waited_ms: int = 0
     is_busy: bool = False
     """The server's processes have been working since the previous poll."""
+    may_spin: bool = False
+    """One process has done all that work, so it may be an endless loop that holds a lock."""
 
 
 class ServerState(NamedTuple):

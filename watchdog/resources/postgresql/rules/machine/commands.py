@@ -87,9 +87,8 @@ def _replace_hung_primary(view: KeeperView, record: PrimaryRecord) -> Offer | Bl
         return Blocker("this standby cannot take over now: see `quorumdog status`")
     loss = _loss_text(view, record.node, "an unknown number of commits")
     kill = f"the hung primary on {record.node} is killed, unless it recovers first"
-    return Offer(
-        f"{kill}; a better standby is preferred to this one\n{loss}", Consent.EVICT_PRIMARY
-    )
+    then = "if no standby qualifies, this one is promoted, even if another has more WAL"
+    return Offer(f"{kill}\n{then}\n{loss}", Consent.EVICT_PRIMARY)
 
 
 def _declaration_blocker(state: KeeperState) -> Blocker | None:

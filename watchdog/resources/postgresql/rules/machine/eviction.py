@@ -49,12 +49,19 @@ def is_due(state: KeeperState, poll: ServerState) -> bool:
         *(x.eviction for x in view.payloads.values() if not x.is_keeper_down),
     ]
     current = (one for one in requests if one is not None and one.epoch == view.epoch)
-    view = commit_policy.with_files(view, poll)  # they may show that commits no longer wait
+    view = commit_policy.with_files(view._replace(poll=poll), poll)
     return any(one.accepts_loss or _is_lossless(view) for one in current)
 
 
 def _is_lossless(view: KeeperView) -> bool:
-    """Return True if the standbys that could take over have every acknowledged commit."""
+    """Return True if the standbys that could take over have every synchronous commit.
+
+    The stored policy may be outdated, because a stalled disk can also hold up the state file.
+    """
+    server = view.poll if view.poll.is_known else view.server
+    if server.is_known:
+        names = server.policy.names if server.policy.waits else ""
+        view = view._replace(unpolled_lists=view.unpolled_lists | ({names} - {view.policy.names}))
     return view.policy.is_synchronous and disks.has_successor(view)
 
 
@@ -96,11 +103,16 @@ def with_event(state: KeeperState, event: events.Event) -> KeeperState:
 
 
 def _awaits_consent(state: KeeperState) -> bool:
-    """Return True if the failover has no candidate. Restored data needs a consent of its own."""
+    """Return True if the failover has no candidate, and the accepted loss is all that is at risk.
+
+    The primary's keeper must confirm that the server is down: it may have recovered unseen.
+    """
     view, record = state.view, state.view.last_record
     if view.cluster.coordinator not in (None, view.node) or not state.has_usable_standby:
         return False
-    if record is None or selection.awaited_restore(state, record) is not None:
+    if record is None or selection.may_have_rival(state, record):
+        return False
+    if (former := view.payloads.get(record.node)) is None or former.is_keeper_down:
         return False
     choice = selection.choice(state)
     return choice is not None and choice.node is None and choice.transfer is None

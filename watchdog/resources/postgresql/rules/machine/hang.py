@@ -10,7 +10,9 @@ failover then applies all its usual guards.
 
 from typing import Final, NamedTuple
 
+from watchdog.resources.postgresql.rules.choice import Drawback
 from watchdog.resources.postgresql.rules.machine.view import KeeperView
+from watchdog.resources.postgresql.rules.payload import KeeperPayload
 from watchdog.resources.postgresql.rules.server import HUNG_MS, ServerRole
 
 POSTPONED_MAX_MS: Final = 300_000
@@ -38,13 +40,20 @@ class HangWatch(NamedTuple):
         if poll.unanswered is not None:
             unanswered_ms = self.unanswered_ms or now_ms - poll.unanswered.waited_ms
             may_wait = not view.has_lasted(silent_ms, POSTPONED_MAX_MS)
-            if may_wait and poll.unanswered.is_busy and not poll.disk.is_stalled:
+            is_busy = poll.unanswered.is_busy and not poll.disk.is_stalled
+            has_awaited_disk = self.silent_ms is None and self.unanswered_ms is not None
+            if has_awaited_disk and not poll.disk.is_stalled:
+                unanswered_ms = now_ms  # the disk may have returned only as this poll ended
+            if may_wait and is_busy and not poll.unanswered.may_spin:
                 until_ms = now_ms + hung_ms
             elif may_wait and _is_shared(view):
                 until_ms = now_ms + hung_ms  # the stall may end on a standby first
             elif awaits_disk:
                 until_ms = now_ms + hung_ms // 2  # `disks` has its own wait for the standby
-        return HangWatch(silent_ms, unanswered_ms, max(self.postponed_ms, until_ms), until_ms > 0)
+            elif is_busy:
+                until_ms = min(now_ms + hung_ms, unanswered_ms + HUNG_MS)
+        is_postponed = until_ms > now_ms
+        return HangWatch(silent_ms, unanswered_ms, max(self.postponed_ms, until_ms), is_postponed)
 
     def due_ms(self, view: KeeperView) -> int | None:
         """Return when the server is given up unless it recovers."""
@@ -61,5 +70,12 @@ class HangWatch(NamedTuple):
 def _is_shared(view: KeeperView) -> bool:
     """Return True if standbys do not answer either, and no other one could take over."""
     peers = [one for one in view.payloads.values() if not one.is_keeper_down]
-    has_fit = any(one.disk and one.disk.can_succeed and not one.is_unanswered for one in peers)
-    return any(one.is_unanswered for one in peers) and not has_fit
+    return any(one.is_unanswered for one in peers) and not any(map(_is_fit, peers))
+
+
+def _is_fit(peer: KeeperPayload) -> bool:
+    if peer.is_unanswered:
+        return False
+    if peer.disk is not None:
+        return peer.disk.can_succeed
+    return peer.profile is not None and Drawback.INELIGIBLE not in peer.profile.drawbacks

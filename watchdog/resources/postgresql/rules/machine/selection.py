@@ -275,6 +275,12 @@ def awaited_restore(state: KeeperState, record: PrimaryRecord) -> str | None:
     return min((node for node in restored if is_restart or node == record.node), default=None)
 
 
+def may_have_rival(state: KeeperState, record: PrimaryRecord) -> bool:
+    """Return True if another server may be, or be meant to become, the primary after `record`."""
+    unknown = _members_without_record(state.view)
+    return bool(unknown or awaited_restore(state, record) or _unlock_blocker(state, record))
+
+
 def _is_restart(state: KeeperState, record: PrimaryRecord) -> bool:
     """Return True if the cluster is starting after a planned stop, rather than failing over.
 

@@ -23,10 +23,11 @@ from tests.unit.watchdog.resources.postgresql.rules.machine.test_step import pol
 from watchdog.resources.postgresql.rules.machine import commands, events, handover, phases, report
 from watchdog.resources.postgresql.rules.machine.step import step
 from watchdog.resources.postgresql.rules.machine.view import Blocker
-from watchdog.resources.postgresql.rules.payload import Eviction
+from watchdog.resources.postgresql.rules.payload import DetachedState, Eviction
 
 FORCED, ACCEPTED = Eviction(EPOCH, accepts_loss=False), Eviction(EPOCH, accepts_loss=True)
-LOSSLESS = {"stored": SYNCHRONOUS, "b": FIT._replace(eviction=FORCED), "c": FIT}
+WAITING = PRIMARY._replace(policy=SYNCHRONOUS.policy)
+LOSSLESS = {"server": WAITING, "stored": SYNCHRONOUS, "b": FIT._replace(eviction=FORCED), "c": FIT}
 
 
 @cases(
@@ -34,10 +35,13 @@ LOSSLESS = {"stored": SYNCHRONOUS, "b": FIT._replace(eviction=FORCED), "c": FIT}
     hung=(HUNG, {}, True),
     busy=(BUSY, {}, True),
     recovering=(SILENT, {}, True),
-    stalled_disk=(PRIMARY._replace(disk=STALLED), {}, True),
+    stalled_disk=(WAITING._replace(disk=STALLED), {}, True),
+    list_cleared_in_this_poll=(PRIMARY._replace(disk=STALLED), {}, False),
+    lowered_but_not_stored=(HUNG, {"server": {"policy": {"waits": False}}}, False),
     healthy=(PRIMARY, {"eviction": ACCEPTED}, False),
     paused=(HUNG, {"paused": True}, False),
-    asynchronous=(HUNG, {"policy": None}, False),
+    asynchronous=(HUNG, {"policy": None, "server": PRIMARY}, False),
+    not_yet_synchronous=(HUNG, {"policy": {"waits": False}}, False),
     list_cleared_in_the_files=(HUNG._replace(names_in_files=""), {}, False),
     outdated_standby=(HUNG, {"is_alone": True}, False),
     missing_standby=(HUNG, {"c": None}, False),
@@ -74,9 +78,19 @@ def test_a_consent_lapses_with_time_and_when_the_primary_recovers():
     assert step(state, events.EvictionExpired()).eviction is None
 
 
-def test_a_consent_is_used_only_if_the_failover_has_no_candidate():
-    assert told(elected(eviction=ACCEPTED)).standby.may_lose is None
-    assert told(elected(eviction=ACCEPTED, lag_max=0, reached=5000)).standby.may_lose == RECORD
+@cases(
+    ("changes", "may_lose"),
+    lagging=({}, RECORD),
+    no_need=({"lag_max": None}, None),
+    primary_unreachable=({"a": None}, None),
+    keeper_down=({"a": {"published": KEEPER_DOWN}}, None),
+    restored=({"a": {"is_restored": True}}, None),
+    unlocked=({"a": {"unlock_notice": NOW}}, None),
+)
+def test_a_consent_covers_only_the_commits_of_the_killed_primary(changes, may_lose):
+    killed = {"answered": DetachedState(EPOCH + 1, None)}
+    state = elected(eviction=ACCEPTED, lag_max=0, reached=5000, a=killed)
+    assert told(vary(state, **changes)).standby.may_lose == may_lose
 
 
 @cases(("server", "left_s"), hung=(HUNG, 25), busy=(BUSY, 0), healthy=(PRIMARY, None))

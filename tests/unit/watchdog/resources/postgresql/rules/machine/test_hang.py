@@ -4,6 +4,7 @@ from tests.unit.watchdog.resources.postgresql.rules.machine.situations import SI
 from tests.unit.watchdog.resources.postgresql.rules.machine.test_disks import FIT, KEEPER_DOWN
 from tests.unit.watchdog.resources.postgresql.rules.machine.test_step import polled, told
 from watchdog.plan.model import PostgresqlPlan
+from watchdog.resources.postgresql.rules.choice import CandidateProfile
 from watchdog.resources.postgresql.rules.server import DiskState, Unanswered
 
 HUNG = SILENT._replace(unanswered=Unanswered(5000))
@@ -28,10 +29,12 @@ def seconds_kept(state, server):
     recovering=(SILENT, {"recovery_ms": DEFAULT.recovery_ms}, 35),
     recovering_for_longer=(SILENT, {"recovery_ms": 60_000}, 65),
     busy=(BUSY, {}, 310),
+    spinning=(SILENT._replace(unanswered=Unanswered(5000, is_busy=True, may_spin=True)), {}, 30),
     waiting_for_its_disk=(BUSY._replace(disk=STALLED), {"b": FIT}, 10),
     waiting_for_a_shared_disk=(HUNG._replace(disk=STALLED), {}, None),
     all_hang=(HUNG, {"b": ALSO_HUNG}, 310),
     one_standby_works=(HUNG, {"b": ALSO_HUNG, "c": FIT}, 10),
+    one_has_no_disk_probe=(HUNG, {"b": ALSO_HUNG, "c": {"profile": CandidateProfile()}}, 10),
     stale_report=(HUNG, {"b": ALSO_HUNG._replace(published=KEEPER_DOWN)}, 10),
 )
 def test_the_limit_depends_on_why_the_primary_is_silent(server, changes, seconds):
@@ -45,3 +48,8 @@ def test_a_shared_stall_may_end_on_the_standby_first():
 
 def test_one_timeout_does_not_cut_crash_recovery_short():
     assert polled(leader(hung_ms=10_000), *[SILENT] * 3, HUNG, every_ms=5000).view.is_primary
+
+
+def test_the_limit_starts_again_when_the_disk_returns():
+    state = polled(leader(hung_ms=10_000), *[HUNG._replace(disk=STALLED)] * 3, HUNG, every_ms=5000)
+    assert seconds_kept(state, HUNG) == 10
