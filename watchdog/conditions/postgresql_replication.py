@@ -325,11 +325,17 @@ SYNCHRONOUS_BLOCKS_FAILOVER: Final = Condition(
     Severity.PROBLEM,
     Impact.FAILOVER,
     blocks_switchover=False,
-    meaning="A server outside the cluster may have the only other copy of a commit.",
+    meaning="A server outside the cluster may have the only other copy of a commit. Or the primary "
+    "is older than 13.21 or 14.18, and quorumdog cannot turn `restart_after_crash` off.",
     confirm=_COMPARE,
     cause="synchronous_standby_names lets non-members ({clients}) confirm a commit alone, so "
     "a failover would wait for an operator",
     remedy=_LIST,
+)
+CRASH_RESTART_FORCED: Final = SYNCHRONOUS_BLOCKS_FAILOVER.variant(
+    cause="restart_after_crash is on, which can lose commits in this PostgreSQL release, so a "
+    "failover would wait for an operator",
+    remedy="turn it off, also on the server's command line, or install a minor update",
 )
 TWO_SERVERS_BLOCK_FAILOVER: Final = SYNCHRONOUS_BLOCKS_FAILOVER.variant(remedy=_THIRD)
 SYNCHRONOUS_BYPASSED: Final = Condition(

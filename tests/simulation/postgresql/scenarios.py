@@ -1109,7 +1109,8 @@ def the_lag_limit_outlasts_an_outage_after_an_unseen_change(world, alpha, beta):
 
 
 @scenario("2w", lag_max=1 << 20)
-def unacknowledged_wal_blocks_no_failover_after_an_outage(world, alpha, beta):
+def unconfirmed_wal_beyond_the_lag_limit_is_awaited_after_an_outage(world, alpha, beta):
+    """It may be a bulk load, or the commits of a session with `synchronous_commit = local`."""
     world.advance(3 * SECOND)
     alpha.reload()
     world.network.isolate(beta.machine.index)
@@ -1119,7 +1120,22 @@ def unacknowledged_wal_blocks_no_failover_after_an_outage(world, alpha, beta):
     world.network.heal()
     for machine in world.machines[1:]:
         machine.power_on()
-    world.wait_until(EXPECTATION, lambda: beta.machine.is_serving, 2 * FAILOVER_NS)
+    _expect_no_promotion(world, beta, FAILOVER_NS)
+    alpha.machine.power_on()
+    _expect_primary(world, alpha)
+
+
+@scenario("2w", standby_count=0, lag_max=1 << 20)
+def a_restarted_witness_remembers_the_lag_of_a_standby_that_was_cut_off(world, alpha, beta):
+    world.advance(3 * SECOND)
+    world.network.isolate(beta.machine.index)
+    world.advance(8 * SECOND)
+    witness = world.machines[2]
+    alpha.machine.lose_power()
+    witness.lose_power()
+    world.network.heal()
+    witness.power_on()
+    _expect_no_promotion(world, beta, FAILOVER_NS)
 
 
 @scenario("2w")

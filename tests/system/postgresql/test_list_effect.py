@@ -4,12 +4,14 @@ import asyncio
 import json
 import os
 import signal
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
-from tests.system.postgresql.servers import PATIENCE_S
+from tests.system.postgresql.replicating import SteppedKeeper
+from tests.system.postgresql.servers import PATIENCE_S, wait
 from watchdog.resources.postgresql import monitor
 from watchdog.resources.postgresql.controller import ServerController
 from watchdog.resources.postgresql.replication import Replication
@@ -55,6 +57,15 @@ async def blocked_in(group, servers, name, wait_event, work):
     return task
 
 
+def runs_checkpoint(servers, name):
+    """Version 13 shows no wait event for a session that has changed a setting."""
+    for pid in servers.ask(name, "select pid from pg_stat_activity").split():
+        with suppress(OSError):
+            if b"CHECKPOINT" in Path(f"/proc/{pid}/cmdline").read_bytes():
+                return True
+    return False
+
+
 def test_a_list_is_proven_only_once_commits_obey_it(make_servers):
     servers = make_servers("synchronous_commit = local\nautovacuum = off")
     controller = controller_of(servers, "a")
@@ -89,6 +100,31 @@ def test_a_list_is_proven_only_once_commits_obey_it(make_servers):
     asyncio.run(play(story))
 
 
+def test_crash_recovery_is_turned_off_until_the_server_is_updated(make_servers):
+    servers = make_servers("autovacuum = off")
+    keeper, controller = SteppedKeeper(servers, "a", {}, "copy"), controller_of(servers, "a")
+    version = int(servers.ask("a", "show server_version_num"))
+    is_old = version < 130021 or 140000 <= version < 140018
+
+    def tended(*, is_unsafe):
+        keeper.state.is_recovery_unsafe = is_unsafe
+        asyncio.run(keeper.tending.tend(keeper.server))
+        return servers.ask("a", "show restart_after_crash"), keeper.codes
+
+    assert tended(is_unsafe=False) == ("on", [])
+    assert asyncio.run(controller.poll()).has_recovery_window == is_old
+    assert tended(is_unsafe=True) == ("off", [])
+    assert not asyncio.run(controller.poll()).has_recovery_window
+    os.kill(int(servers.ask("a", CHECKPOINTER)), signal.SIGKILL)
+    wait("the postmaster's exit", lambda: keeper.server is None)
+    servers.start("a")
+    assert tended(is_unsafe=False) == ("off" if is_old else "on", [])
+    data = servers.data("a")
+    options = "-o", "-c restart_after_crash=on"
+    servers.run("pg_ctl", "restart", "-D", str(data), "-l", str(data.parent / "log"), *options)
+    assert tended(is_unsafe=True) == ("on", ["synchronous_blocks_failover"])
+
+
 def test_a_promotion_waits_until_its_first_commit_obeys_the_new_list(make_servers):
     servers = make_servers("autovacuum = off")
     servers.copy()
@@ -100,9 +136,12 @@ def test_a_promotion_waits_until_its_first_commit_obeys_the_new_list(make_server
         assert not await primary.test_list(COMMIT), "the standby has confirmed it"
         with stopped_checkpointer(servers, "b"):
             promotion = controller.execute(Promote(1, names="a"), lambda: True)
-            task = await blocked_in(group, servers, "b", "CheckpointStart", promotion)
+            task = group.create_task(promotion)
+            await asyncio.to_thread(wait, "the CHECKPOINT", lambda: runs_checkpoint(servers, "b"))
             assert servers.ask("b", "select pg_is_in_recovery()") == "t"
         await task
+        servers.ask("b", "alter system set track_activities = off")  # as in a reused session
+        servers.ask("b", "select pg_reload_conf()")
         (await blocked_in(group, servers, "b", "SyncRep", controller.test_list(COMMIT))).cancel()
 
     asyncio.run(play(story))

@@ -319,9 +319,11 @@ BIND_S: Final = 120.0
 """How long a confirmed primary may wait for the guardian's lease, which may follow a fencing."""
 RESTART_POLL_S: Final = 0.05
 TEST_COMMIT: Final = """
-SELECT set_config('synchronous_commit', 'on', true), pg_logical_emit_message(true, 'quorumdog', '')
+SELECT set_config('synchronous_commit', 'on', true) || set_config('track_activities', 'on', true),
+       pg_logical_emit_message(true, 'quorumdog', '')
 """
-"""SQL: a commit that changes no data. Only one that has written WAL waits for a standby."""
+"""SQL: a commit that changes no data. Only one that has written WAL waits for a standby. Version 13
+shows that wait only with `track_activities`, which a session turns off to change settings."""
 CONFIRMED: Final = "SELECT max(flush_lsn) FROM pg_stat_replication WHERE sync_priority > 0"
 SQL_ACTION_SYNCS: Final = 25
 PROMOTE_SYNCS: Final = 80

@@ -658,6 +658,7 @@ class Keeper:
         shared.pair = report.pair_state(machine)
         shared.known_lists = view.known_lists
         shared.is_list_in_doubt = view.list_effect.is_in_doubt
+        shared.is_recovery_unsafe = start_window.is_recovery_unsafe(view.server)
         shared.reached = 0 if view.is_reached_outdated else view.reached
         shared.sync_s = max(view.cluster.sync_ms, machine.disks.sync_ms) / 1000
 
@@ -667,6 +668,7 @@ class Keeper:
             (poll.role, poll.why, poll.is_streaming, poll.policy, poll.origin, poll.unreadable),
             (shared.primary, shared.is_paused, shared.is_held, shared.known_lists, shared.pair),
             (shared.configured, shared.vips, view.cluster.servers, shared.problems),
+            shared.is_recovery_unsafe,
         )
         published = {**shared.peers, view.node: shared.published}
         # A pause hides problems, and an operator may be working on the servers.

@@ -71,15 +71,21 @@ IS_CONFLICT: Final = (
 )
 """An SQL condition on the startup process's row in pg_stat_activity. It is true while a conflicting
 query blocks WAL replay."""
-CHECKPOINTER: Final = """CASE
-  WHEN current_setting('server_version_num')::int % 10000
-       < (ARRAY[21, 18, 13, 9, 5])[current_setting('server_version_num')::int / 10000 - 12]
+IS_OLD_MINOR: Final = """current_setting('server_version_num')::int % 10000
+  < (ARRAY[21, 18, 13, 9, 5])[current_setting('server_version_num')::int / 10000 - 12]"""
+HAS_RECOVERY_WINDOW: Final = (
+    f"current_setting('server_version_num')::int < 150000 AND {IS_OLD_MINOR}"
+)
+"""SQL: this release admits clients after a crash recovery before commits obey the standby list."""
+CHECKPOINTER: Final = f"""CASE
+  WHEN {IS_OLD_MINOR}
   THEN coalesce((SELECT json_build_array(
       (extract(epoch FROM backend_start) * 1e6)::bigint,
       (wait_event ~ '^(Checkpoint|DataFile)' OR (NOT pg_is_in_recovery() AND (
         SELECT checkpoint_time BETWEEN backend_start AND now() FROM pg_control_checkpoint())))
       IS TRUE)
-    FROM pg_stat_get_activity(NULL) WHERE backend_type = 'checkpointer'), '[-1, false]') END"""
+    FROM pg_stat_get_activity(NULL) WHERE backend_type = 'checkpointer'), '[-1, false]') END
+"""  # noqa: S608 only a constant is inserted
 """SQL: when the checkpointer started, and whether it is seen to have reached its main loop. It is
 null from 13.21, 14.18, 15.13, 16.9 and 17.5 on, where commits obey the list even before that."""
 IS_LIST_PROVEN: Final = f"""CASE
@@ -98,6 +104,7 @@ SELECT json_build_object(
   'saved_names', current_setting('{SAVED_STANDBY_NAMES}', true),
   'is_list_proven', {IS_LIST_PROVEN},
   'checkpointer', {CHECKPOINTER},
+  'has_recovery_window', {HAS_RECOVERY_WINDOW} AND current_setting('restart_after_crash')::bool,
   'postmaster_us', CASE WHEN current_setting('server_version_num')::int < 150000 THEN 0
      ELSE (extract(epoch FROM pg_postmaster_start_time()) * 1e6)::bigint END,
   'loaded_us', (extract(epoch FROM pg_conf_load_time()) * 1e6)::bigint,
@@ -469,6 +476,7 @@ def _decode(facts: dict[str, Any], data: Path) -> ServerState:
         checkpointer_us=checkpointer_us,
         postmaster_us=facts.get("postmaster_us", 0),
         has_checkpointer_run=has_run,
+        has_recovery_window=bool(facts.get("has_recovery_window")),
     )
     if "flushed" in facts:
         return server._replace(

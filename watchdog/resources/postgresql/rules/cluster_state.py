@@ -67,6 +67,8 @@ class ClusterState:
         self.known_lists = KnownLists()
         self.is_list_in_doubt = False
         """The local server shows a `synchronous_standby_names` that commits may still ignore."""
+        self.is_recovery_unsafe = False
+        """The local server needs `restart_after_crash = off`; see `machine.start_window`."""
         self.flushed = 0
         """The last known WAL position of the local server."""
         self.reached = 0

@@ -205,6 +205,8 @@ class ServerState(NamedTuple):
     has_checkpointer_run: bool = False
     """This poll shows that this checkpointer has read the standby list at least once."""
     unanswered: Unanswered | None = None
+    has_recovery_window: bool = False
+    """After a backend's crash, the postmaster would by itself admit commits that do not wait."""
 
     @property
     def extent(self) -> WalExtent:
@@ -342,6 +344,10 @@ class KeeperRecord(NamedTuple):
     """A `ServerState.loaded_us` with which the local standby's list was in effect; 0 if none."""
     checkpointer_us: int = 0
     """The last `ServerState.checkpointer_us` whose start `policy` allows for."""
+    lag_mark: int = 0
+    """A WAL position that the recorded primary has reached; 0 if none had to be stored."""
+    is_lag_unknown: bool = False
+    """That primary kept running while its position could not be measured."""
 
 
 def describe_record(record: PrimaryRecord | None) -> str:

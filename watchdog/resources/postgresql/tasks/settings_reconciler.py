@@ -4,6 +4,7 @@
   of other programs are reported.
 - A primary has the replication user that it would need as a standby, and no recovery target.
 - No trigger file can promote the server.
+- A synchronous server of an old minor release does not recover from a crash by itself.
 - In a prepared database, pg_hba.conf and `synchronous_standby_names` follow the members.
 """
 
@@ -38,6 +39,7 @@ from watchdog.resources.postgresql.session import (
     stored_values,
 )
 from watchdog.resources.postgresql.tasks.admission import MemberAdmission
+from watchdog.resources.postgresql.tasks.crash_restart import CrashRestartSetting
 from watchdog.resources.postgresql.tasks.resting import rest
 from watchdog.resources.postgresql.tasks.server_watch import ServerWatch
 from watchdog.resources.postgresql.tasks.slots import SlotMaintainer
@@ -75,6 +77,7 @@ class SettingsReconciler:
         self._replication = replication
         self._state = replication.state
         self._slots = SlotMaintainer(replication, is_bounded=wal_keep_mib > 0)
+        self._crash_restart = CrashRestartSetting(self._state)
         self._wal_keep_mib = wal_keep_mib
         self._log = log
         self._failure: str | None = None
@@ -92,7 +95,8 @@ class SettingsReconciler:
             found = None
             with contextlib.suppress(OSError):  # `ServerAdopter` logs the error
                 found = await watch.find()
-            inputs = found, self._state.primary, replication.peers, dict(replication.servers)
+            is_unsafe, servers = self._state.is_recovery_unsafe, dict(replication.servers)
+            inputs = found, self._state.primary, replication.peers, servers, is_unsafe
             if found is None or found.is_stopping or self._state.is_unprepared:
                 replication.sessions.clear()
                 down = replication.info._replace(is_up=False, is_streaming=False, free_slots=())
@@ -113,8 +117,8 @@ class SettingsReconciler:
                     break
 
     def _cluster(self) -> object:
-        state = self._state
-        return state.primary, state.peers, state.is_unprepared, dict(self._replication.servers)
+        state, servers = self._state, dict(self._replication.servers)
+        return state.primary, state.peers, state.is_unprepared, state.is_recovery_unsafe, servers
 
     async def tend(self, server: Postmaster) -> None:
         session = None
@@ -125,6 +129,7 @@ class SettingsReconciler:
                         await restore_log_level(session)
                         if await session.ask(HAS_TRIGGER):
                             await alter_system(session, {settings.TRIGGER_FILE: ""})
+                        await self._crash_restart.maintain(session, local)
                         await self._remove_slot_limit(session, local)
                         await self._inherit_login(session, local)
                         await self._forget_recovery_target(session, local)

@@ -13,14 +13,15 @@ A change between two lists needs no proof. The flag stays set, and a WAL sender 
 before it sends more WAL.
 
 A proof is outdated if the list is cleared and restored between two polls. The published WAL
-position still limits the loss then. But it may not reach the standby of a pair, and an outage of
-all nodes erases it. So beyond `lag_max_mib`, a commit tests the list again. Only one that does not
-wait revokes the proof, so an ordinary reload or bulk load has no effect.
+position still limits the loss then. But it may not reach the standby of a pair, and versions up to
+0.5.0 do not store it. So beyond `lag_max_mib`, a commit tests the list again. Only one that does
+not wait revokes the proof, so an ordinary reload or bulk load has no effect.
 """
 
 from typing import Final
 
 from watchdog.resources.postgresql.rules.actions import Action, OverrideStandbys, Promote
+from watchdog.resources.postgresql.rules.machine import start_window
 from watchdog.resources.postgresql.rules.machine.events import (
     ActionDone,
     ActionFailed,
@@ -106,6 +107,8 @@ def _polled(server: ServerState, view: KeeperView, running: Action | None) -> Li
         return phase
     if not (server.policy.names if server.names_override is None else server.names_override):
         return ListPhase.NONE
+    if start_window.is_hold_ignored(view, server):
+        return ListPhase.PENDING
     is_promoted = isinstance(running, Promote) and server.role is ServerRole.PRIMARY
     if is_promoted and not begins_in_fallback(view):
         return ListPhase.EFFECTIVE  # the action has waited for a proof

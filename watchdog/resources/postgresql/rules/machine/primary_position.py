@@ -53,7 +53,8 @@ def updated(state: KeeperState) -> KeeperState:
         peers = [one for one in view.payloads.values() if is_same(one.record, record)]
         confirmed = (x.replicated for x in peers if x.declared_in >= view.stored.declared_in)
         view = view._replace(replicated=max([view.replicated, *confirmed]))
-        known = (one.reached for one in peers)
+        # A record from before a declaration comes with a position of the discarded WAL.
+        known = (one.reached for one in peers if one.record.epoch >= view.stored.declared_in)
         reached = max([view.reached, _written(view, record, view.poll.written), *known])
     elif polls.sampled_ms is None or view.has_lasted(polls.sampled_ms, SAMPLE_MS):
         reached, polls = view.server.position, polls._replace(sampled_ms=view.now_ms)

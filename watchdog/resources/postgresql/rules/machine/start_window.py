@@ -6,6 +6,10 @@ So its policy lists a standby that never answers, which makes a failover wait fo
 
 The keeper stores a checkpointer once it has been seen at work, together with that policy.
 `commit_policy` then keeps the list until the standbys have flushed a later position.
+
+In versions 13 and 14, the postmaster's own crash recovery opens that window too, and the machine
+may be lost before any poll has seen it. So the list also stays until the server shows
+`restart_after_crash = off`. Only the postmaster acts on that, and it reloads before its backends.
 """
 
 from watchdog.resources.postgresql.rules.machine.view import KeeperView
@@ -15,12 +19,27 @@ from watchdog.resources.postgresql.rules.synchronous import FIRST_COMMITS, ident
 
 def lists(view: KeeperView, server: ServerState) -> frozenset[str]:
     """Return the additional standby lists that the policy of `server` must allow for."""
+    has_window = _has_new_checkpointer(view, server) or server.has_recovery_window
+    is_exposed = has_window and server.role is ServerRole.PRIMARY and server.policy.is_synchronous
+    return frozenset([identifier(FIRST_COMMITS)] if is_exposed and view.config.is_automatic else [])
+
+
+def is_recovery_unsafe(server: ServerState) -> bool:
+    """An asynchronous server keeps its crash recovery, which loses less than a failover."""
+    return server.has_recovery_window and server.policy.is_synchronous
+
+
+def is_hold_ignored(view: KeeperView, server: ServerState) -> bool:
+    """Return True if a start or crash recovery may have lifted the hold of an asynchronous pair."""
+    is_unproven = server.lacks_list_proof and not server.has_checkpointer_run
+    return bool(server.names_override) and is_unproven and _has_new_checkpointer(view, server)
+
+
+def _has_new_checkpointer(view: KeeperView, server: ServerState) -> bool:
     known_us = view.stored.checkpointer_us
     # From version 15 on, a primary's crash recovery ends by waiting for the new checkpointer.
     has_recovered = 0 < server.postmaster_us <= known_us < server.checkpointer_us
-    is_new = server.checkpointer_us not in (0, known_us) and not has_recovered
-    is_exposed = is_new and server.role is ServerRole.PRIMARY and server.policy.is_synchronous
-    return frozenset([identifier(FIRST_COMMITS)] if is_exposed and view.config.is_automatic else [])
+    return server.checkpointer_us not in (0, known_us) and not has_recovered
 
 
 def to_store(view: KeeperView) -> int:

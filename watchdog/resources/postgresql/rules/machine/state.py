@@ -153,6 +153,7 @@ class KeeperState(NamedTuple):
 def initial_state(config: KeeperConfig, stored: KeeperRecord) -> KeeperState:
     """Return the state of a new keeper process, which knows only its state file."""
     view = KeeperView(config, stored=stored, list_effect=list_effect.recovered(stored, config.node))
+    view = view._replace(reached=stored.lag_mark, is_reached_outdated=stored.is_lag_unknown)
     notice = ASSUMED if stored.is_stopped else None
     if not config.is_automatic:
         return KeeperState(view, hold=RestoreHold(Provenance()), unlock_notice=notice)

@@ -158,7 +158,8 @@ def _with_stored(state: KeeperState, stored: KeeperRecord) -> KeeperState:
         state = state._replace(unlock_notice=None)
         polls = polls._replace(sampled_ms=None)
     if stored.declared_in != state.view.stored.declared_in:  # an operator has given that WAL up
-        view = view._replace(replicated=0)
+        view = view._replace(reached=0, replicated=0)
+        polls = polls._replace(sampled_ms=None)
     if not stored.fork:
         rejoined = rejoined._replace(clears_fork=False)
     return state._replace(view=view, polls=polls, rejoined=rejoined, writing=None)

@@ -7,6 +7,7 @@ from watchdog.resources.postgresql.rules.machine import (
     eligibility,
     fallback,
     flush_mark,
+    lag_mark,
     list_effect,
     phases,
     replay,
@@ -62,6 +63,8 @@ def wanted_record(state: KeeperState) -> KeeperRecord:
         declared_off=_declared_off(state, record),
         list_proven_us=list_effect.to_store(view),
         checkpointer_us=start_window.to_store(view),
+        lag_mark=lag_mark.to_store(view, record, declared_in, is_confirmed=state.is_confirmed),
+        is_lag_unknown=lag_mark.is_outdated(view, record),
     )
 
 
@@ -71,6 +74,8 @@ def is_routine(stored: KeeperRecord, wanted: KeeperRecord) -> bool:
         flushed=wanted.flushed,
         list_proven_us=wanted.list_proven_us,
         checkpointer_us=wanted.checkpointer_us,
+        lag_mark=wanted.lag_mark,
+        is_lag_unknown=wanted.is_lag_unknown,
     )
 
 

@@ -196,6 +196,7 @@ def test_the_stored_proof_of_a_standby_lasts_until_a_reload(role, loaded_s, is_e
 
 STARTED = OBEYED._replace(checkpointer_us=7)
 WORKING = STARTED._replace(has_checkpointer_run=True)
+RESTARTS = WORKING._replace(has_recovery_window=True)
 
 
 def started(postmaster, checkpointer):
@@ -210,12 +211,29 @@ def started(postmaster, checkpointer):
     standby_is_behind=([WORKING, WORKING._replace(position=POSITION + 1)], True),
     standby_has_caught_up=([WORKING, STARTED], False),
     crash_recovery=([WORKING, WORKING, WORKING._replace(checkpointer_us=8)], True),
+    may_recover_unseen=([RESTARTS] * 3, True),
+    setting_is_unknown=([RESTARTS, RESTARTS, SILENT, SILENT], True),
+    exits_after_a_crash=([RESTARTS, WORKING], False),
+    turned_on_again=([WORKING, WORKING, RESTARTS], True),
     crash_recovery_of_15=([WORKING, WORKING, started(postmaster=6, checkpointer=9)], False),
     restart_of_15=([WORKING, WORKING, started(postmaster=8, checkpointer=9)], True),
     clock_was_set_back=([WORKING, WORKING, started(postmaster=2, checkpointer=3)], True),
 )
 def test_an_old_minor_release_is_awaited_until_its_first_commits_are_replicated(polls, is_awaited):
     assert bool(stored_after(leader(policy=SYNCHRONOUS), polls).earlier) == is_awaited
+
+
+@cases(
+    ("changes", "is_effective"),
+    same_checkpointer=({}, True),
+    crash_recovery=({"checkpointer_us": 8}, False),
+    seen_at_work=({"checkpointer_us": 8, "has_checkpointer_run": True}, True),
+    a_commit_waits=({"checkpointer_us": 8, "lacks_list_proof": False}, True),
+)
+def test_a_hold_needs_a_new_proof_after_an_old_minor_release_has_crashed(changes, is_effective):
+    poll = PRIMARY._replace(names_override="b", lacks_list_proof=True, checkpointer_us=7)
+    state = after(leader(list_effect=EFFECTIVE, checkpointer_us=7), poll._replace(**changes))
+    assert state.view.list_effect.is_effective == is_effective
 
 
 FAR = POSITION + 2 * list_effect.IN_TRANSIT
