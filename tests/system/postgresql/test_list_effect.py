@@ -4,7 +4,7 @@ import asyncio
 import json
 import os
 import signal
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -13,9 +13,12 @@ import pytest
 from tests.system.postgresql.replicating import SteppedKeeper
 from tests.system.postgresql.servers import PATIENCE_S, wait
 from watchdog.resources.postgresql import monitor
+from watchdog.resources.postgresql.admin import adoption
+from watchdog.resources.postgresql.admin.installation import AdoptionFile
 from watchdog.resources.postgresql.controller import ServerController
 from watchdog.resources.postgresql.replication import Replication
 from watchdog.resources.postgresql.rules.actions import ListTest, OverrideStandbys, Promote
+from watchdog.resources.postgresql.tasks import crash_restart
 
 CHECKPOINTER = "select pid from pg_stat_activity where backend_type = 'checkpointer'"
 WAITING = "select count(*) from pg_stat_activity where wait_event = '{}'"
@@ -123,6 +126,32 @@ def test_crash_recovery_is_turned_off_until_the_server_is_updated(make_servers):
     options = "-o", "-c restart_after_crash=on"
     servers.run("pg_ctl", "restart", "-D", str(data), "-l", str(data.parent / "log"), *options)
     assert tended(is_unsafe=True) == ("on", ["synchronous_blocks_failover"])
+
+
+def test_crash_recovery_returns_once_it_is_the_safer_choice(make_servers, monkeypatch, tmp_path):
+    monkeypatch.setattr(crash_restart, "HAS_RECOVERY_WINDOW", "true")  # as on an old minor release
+    servers = make_servers("autovacuum = off")
+    keeper = SteppedKeeper(servers, "a", {}, "copy")
+
+    def tended(*, is_unsafe=False, is_asynchronous=False):
+        keeper.state.is_recovery_unsafe = is_unsafe
+        keeper.state.is_asynchronous_primary = is_asynchronous
+        asyncio.run(keeper.tending.tend(keeper.server))
+        return servers.ask("a", "show restart_after_crash")
+
+    def release():
+        with closing(AdoptionFile.open(str(tmp_path / "adoption"))) as file:
+            data = servers.data("a")
+            file.update(data=str(data), owner=f"{data.stat().st_uid}:{data}")
+            adoption.undo(file)
+
+    assert [tended(is_unsafe=True), tended(), tended(is_asynchronous=True)] == ["off", "off", "on"]
+    assert tended(is_unsafe=True) == "off"
+    release()
+    wait("the reload", lambda: servers.ask("a", "show restart_after_crash") == "on")
+    keeper.configure(restart_after_crash="off")
+    release()
+    assert tended(is_asynchronous=True) == "off", "an operator's value stays"
 
 
 def test_a_promotion_waits_until_its_first_commit_obeys_the_new_list(make_servers):

@@ -659,6 +659,7 @@ class Keeper:
         shared.known_lists = view.known_lists
         shared.is_list_in_doubt = view.list_effect.is_in_doubt
         shared.is_recovery_unsafe = start_window.is_recovery_unsafe(view.server)
+        shared.is_asynchronous_primary = start_window.is_asynchronous_primary(view.poll)
         shared.reached = 0 if view.is_reached_outdated else view.reached
         shared.sync_s = max(view.cluster.sync_ms, machine.disks.sync_ms) / 1000
 

@@ -202,6 +202,7 @@ def undo(state: AdoptionFile) -> None:
             if changes.data:
                 lifecycle.set_archive_suspended(Path(changes.data), is_suspended=False)
                 _remove_start_lock(Path(changes.data))
+                lifecycle.restore_crash_restart(Path(changes.data))
     if changes.disabled:
         run("systemctl", "enable", changes.disabled)
     if changes.guarded:

@@ -112,6 +112,16 @@ def set_archive_suspended(data: Path, *, is_suspended: bool) -> None:
             os.kill(server.pid, signal.SIGHUP)
 
 
+def restore_crash_restart(data: Path) -> None:
+    """Remove the keeper's value of `restart_after_crash`. Raises OSError."""
+    file = data / AUTO_CONF
+    before = durable.read(file)
+    if settings.is_crash_restart_suspended(settings.read(before)):
+        durable.write(file, settings.changed(before, {settings.CRASH_RESTART: None}))
+        if server := postmaster.find(data):
+            os.kill(server.pid, signal.SIGHUP)
+
+
 # --- stopping
 
 PATIENCE_S: Final = {signal.SIGINT: 20.0, signal.SIGQUIT: 10.0}

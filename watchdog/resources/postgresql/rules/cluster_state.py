@@ -69,6 +69,8 @@ class ClusterState:
         """The local server shows a `synchronous_standby_names` that commits may still ignore."""
         self.is_recovery_unsafe = False
         """The local server needs `restart_after_crash = off`; see `machine.start_window`."""
+        self.is_asynchronous_primary = False
+        """The last poll has shown a local primary that is configured to wait for no standby."""
         self.flushed = 0
         """The last known WAL position of the local server."""
         self.reached = 0

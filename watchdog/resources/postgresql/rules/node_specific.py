@@ -158,6 +158,8 @@ def auto_changes(
     wanted: Mapping[str, str], present: Mapping[str, str], kept: Collection[str]
 ) -> dict[str, str | None]:
     """Return how postgresql.auto.conf must change. `wal_keep_size` depends on the local disk."""
+    if any(map(settings.is_crash_restart_suspended, (wanted, present))):
+        kept = {*kept, settings.CRASH_RESTART}  # it depends on the local minor release
     return {
         name: wanted.get(name)
         for name in sorted({*wanted, *present} - {*kept, retention.SETTING})

@@ -19,6 +19,9 @@ from typing import Final, NamedTuple
 
 AUTO_CONF: Final = "postgresql.auto.conf"
 """The file that `ALTER SYSTEM` writes. It overrides postgresql.conf."""
+CRASH_RESTART: Final = "restart_after_crash"
+CRASH_RESTART_OFF: Final = "No"
+"""The keeper's value, spelled unusually so that it can be told from an operator's own."""
 _line: Final = re.compile(
     r"^[ \t]*([A-Za-z_][\w.]*)[ \t]*=?[ \t]*(?:'((?:[^'\\\n]|''|\\.)*)'|([^\s'#]+))", re.MULTILINE
 )
@@ -59,6 +62,11 @@ def changed(text: str, values: Mapping[str, str | None]) -> str:
         f"{name} = {quoted_value(value)}" for name, value in values.items() if value is not None
     ]
     return "\n".join([*kept, *added, ""])
+
+
+def is_crash_restart_suspended(stored: Mapping[str, str]) -> bool:
+    """Return True if the keeper, not an operator, has turned `restart_after_crash` off."""
+    return stored.get(CRASH_RESTART) == CRASH_RESTART_OFF
 
 
 def listed_hosts(listen_addresses: str) -> list[str]:

@@ -29,6 +29,11 @@ def is_recovery_unsafe(server: ServerState) -> bool:
     return server.has_recovery_window and server.policy.is_synchronous
 
 
+def is_asynchronous_primary(poll: ServerState) -> bool:
+    """A standby's own settings do not count, because its promotion may replace them."""
+    return poll.role is ServerRole.PRIMARY and not poll.policy.is_synchronous
+
+
 def is_hold_ignored(view: KeeperView, server: ServerState) -> bool:
     """Return True if a start or crash recovery may have lifted the hold of an asynchronous pair."""
     is_unproven = server.lacks_list_proof and not server.has_checkpointer_run

@@ -26,6 +26,7 @@ from watchdog.resources.postgresql.rules.machine import (
     list_effect,
     phases,
     schedule,
+    start_window,
 )
 from watchdog.resources.postgresql.rules.machine.state import RunningAction
 from watchdog.resources.postgresql.rules.machine.step import step
@@ -234,6 +235,17 @@ def test_a_hold_needs_a_new_proof_after_an_old_minor_release_has_crashed(changes
     poll = PRIMARY._replace(names_override="b", lacks_list_proof=True, checkpointer_us=7)
     state = after(leader(list_effect=EFFECTIVE, checkpointer_us=7), poll._replace(**changes))
     assert state.view.list_effect.is_effective == is_effective
+
+
+@cases(
+    ("poll", "is_asynchronous"),
+    asynchronous=(PRIMARY, True),
+    synchronous=(OBEYED, False),
+    fallback=(OBEYED._replace(names_override=""), False),
+    unknown=(SILENT, False),
+)
+def test_only_an_asynchronous_primary_gets_its_crash_recovery_back(poll, is_asynchronous):
+    assert start_window.is_asynchronous_primary(poll) == is_asynchronous
 
 
 FAR = POSITION + 2 * list_effect.IN_TRANSIT
