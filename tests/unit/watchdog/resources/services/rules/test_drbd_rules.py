@@ -1,0 +1,33 @@
+"""What is read from DRBD's state and configuration."""
+
+import pytest
+
+from tests.unit.watchdog.resources.services.rules.cluster import service
+from tests.unit.watchdog.resources.services.rules.test_drbd import SAFE, plan
+from watchdog.resources.services.rules import drbd
+
+
+def test_the_score_of_another_agent_does_not_count_against_its_replica():
+    redis = service("db", kind="ocf", target="/redis", where="promoted")
+    assert not drbd.may_be_behind(redis, 1)
+
+
+@pytest.mark.parametrize("cause", ["no", "user", "fencing", "user,fencing"])
+def test_writes_count_as_suspended_only_if_they_wait_for_the_handler_alone(cause):
+    state = drbd.read_state(f"exists resource suspended:{cause}\nexists device minor:0")
+    assert state.is_suspended == (cause == "fencing")
+
+
+def test_the_configuration_file_of_the_agent_is_checked():
+    assert "/etc/drbd.conf" in drbd.dump_command(plan())
+    assert "/srv/drbd.conf" in drbd.dump_command(plan(drbdconf="/srv/drbd.conf"))
+
+
+def test_an_explicit_protocol_c_is_safe():
+    assert drbd.unsafe_settings(plan(), f"{SAFE}protocol C;") == []
+
+
+@pytest.mark.parametrize("script", ["crm-fence-peer.9.sh", "stonith_admin-fence-peer.sh"])
+def test_a_leftover_handler_of_pacemaker_is_found(script):
+    assert drbd.has_pacemaker_handler(f"{SAFE}fence-peer /usr/lib/drbd/{script};")
+    assert not drbd.has_pacemaker_handler(SAFE)
