@@ -37,7 +37,11 @@ RULE_SETS = {
         "choice contact drbd evidence exclusion promotion rank record recorder released survey",
         (f"{UNIT}/resources/services/rules",),
     ),
-    "election": RuleSet("watchdog.core", "election/*", (f"{UNIT}/core", *_scenarios("*"))),
+    "election": RuleSet(
+        "watchdog.core",
+        "election/*",
+        (f"{UNIT}/core", "tests/scenarios/test_ranking.py", *_scenarios("*")),
+    ),
     "two-node": RuleSet(
         "watchdog.core.two_node", "*", (f"{UNIT}/core/two_node", *_scenarios("pair_*"))
     ),

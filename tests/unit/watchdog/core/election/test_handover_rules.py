@@ -152,6 +152,7 @@ def test_the_pause_after_a_failed_stop_doubles_until_one_succeeds(reason, pause_
             assert stop.begin(ms, reason)
             assert not stop.alarm
         assert stop.finish(ms).is_done
+        assert stop.rule.finished(ready(ms)) is None, "the node would resign twice"
         stop.begin(ms, reason)
 
 

@@ -522,3 +522,16 @@ def test_an_unreadable_server_keeps_its_gate_and_is_named_in_the_alarm() -> None
     text = "database server: it may still run; cannot read /proc/7/stat"
     assert act.RaiseAlarm("off_failed", text) in rig.wait(2000)
     assert rig.deadline.is_port_gated
+
+
+def test_a_ticket_that_vanished_with_the_tables_is_not_used() -> None:
+    rig = renewed()
+    rig.wait(200)
+    rig.silent.add(act.OpenTicket)
+    rig.feed(act.GateChecked(True, "flushed"))
+    assert rig.say(OpenRound(1, 2)) == [act.OpenTicket(1, 2, TICKET_MS * MS)]
+
+
+def test_a_heartbeat_needs_no_ticket_without_a_gate() -> None:
+    actions = GateState(policy(has_gate=False)).open_round(1, 2, at(0))
+    assert actions == [act.SendToNode(RoundOpened(1, 2))]
