@@ -9,6 +9,7 @@ from tests.unit.watchdog.core.support import (
     START,
     TIMING,
     fit_parts,
+    members,
     parts_of,
     ready,
     record,
@@ -161,3 +162,10 @@ def test_a_new_member_list_applies_after_a_second_sit_out_in_the_highest_term(te
     assert not node.votes
     node.tick(1250)
     assert (node.votes, store.old_members, (store.term, store.voted_for)) == (True, (), stored)
+
+
+@pytest.mark.parametrize(("configured", "votes"), [("abc", True), ("abcd", False)])
+def test_a_configured_node_that_may_know_a_newer_list_blocks_the_recovery(configured, votes):
+    node = Recovering(file_entries=tuple(member.entry for member in members(configured)))
+    node.reply("bc", amnesiac=True)
+    assert node.votes is votes
