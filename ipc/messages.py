@@ -229,6 +229,10 @@ class ManagerDetails:
     """The CLOCK_BOOTTIME at which an asynchronous primary was last examined; 0 if none runs."""
     promised_until_ms: int = 0
     """The CLOCK_BOOTTIME until which the sender must limit that primary's commits, or 0."""
+    killable: bool = False
+    """Whether a failed node may kill the sender's workload when the sender hangs."""
+    pulse: int = 0
+    """Changes every second during a handover, to show that the sender is running."""
 
 
 @dataclass(frozen=True, slots=True)

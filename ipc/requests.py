@@ -299,6 +299,8 @@ def _manager(details: Mapping[str, object]) -> ManagerDetails:
         sync_ms=_int(details, "sync_ms", 0, VALID_MAX_MS, default=0),
         measured_ms=_int(details, "measured_ms", 0, EPOCH_MAX, default=0),
         promised_until_ms=_int(details, "promised_until_ms", 0, EPOCH_MAX, default=0),
+        killable=_flag(details, "killable"),
+        pulse=_int(details, "pulse", 0, EPOCH_MAX, default=0),
     )
 
 

@@ -399,6 +399,20 @@ class Story:
         """`serve a`: like `work a`, but the other nodes stay eligible."""
         self.machine(name).post(ev.PreparationReported(is_needed=True))
 
+    def do_runner(self) -> None:
+        """`runner`: the resource manager of every node is a service runner."""
+        for machine in self.world.machines.values():
+            machine.plan = replace(machine.plan, has_runner=True)
+
+    def do_killable(self, name: str) -> None:
+        """`killable a`: like `serve a`, but a kill of the workload would lose no data."""
+        self.machine(name).post(ev.PreparationReported(is_needed=True, is_killable=True))
+
+    def do_expect_payload(self, name: str, peer: str, *words: str) -> None:
+        """`expect-payload b a hung`: the resource manager of b gets this as the state of a."""
+        found = {x.node: x.payload for x in self.machine(name).node.cluster_view().others}[peer]
+        self.expect(found == " ".join(words), f"the payload {words}, not {found!r}")
+
     def do_worked(self, name: str, successor: str = "", failure: str = "") -> None:
         """`worked a b`: the work on a has ended, and b can follow. `worked a b slow`: it could not.
 

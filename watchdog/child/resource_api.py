@@ -23,6 +23,10 @@ RUNNER: Final = "runner"
 """The names under which the PostgreSQL manager and the service manager register with the node
 process. On a node without PostgreSQL, the service manager registers as KEEPER, because a node
 process of version 0.2.0 knows only that name."""
+RUNNER_HUNG: Final = "hung"
+STOP_UNCONFIRMED: Final = "unconfirmed"
+"""The words that a node process sends in place of an absent service runner's payload: the runner is
+not worth waiting for, and nothing has confirmed that the services have stopped."""
 VIEW_EVENT: Final = "council"
 PEER_KEYS: Final = ("node", "weight", "note")
 HANDOVER_KEYS: Final = ("needed", "heir", "done", "successor", "failure")
@@ -222,6 +226,10 @@ class ResourceReport(NamedTuple):
     promised_until_ms: int = 0
     """The CLOCK_BOOTTIME until which the standby of a pair relies on the keeper to hold back
     commits beyond `lag_max_mib`; 0 if it does not."""
+    is_killable: bool = False
+    """A failover after a kill of the workload would lose no acknowledged data."""
+    pulse: int = 0
+    """Changes every second during a handover; see `watchdog.core.health.hung_runner`."""
 
     @property
     def ineligible_text(self) -> str:
@@ -245,6 +253,8 @@ class ResourceReport(NamedTuple):
                 "sync_ms": self.sync_ms,
                 "measured_ms": self.measured_ms,
                 "promised_until_ms": self.promised_until_ms,
+                "killable": self.is_killable,
+                "pulse": self.pulse,
             },
         }
 

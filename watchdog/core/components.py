@@ -148,7 +148,16 @@ class NodeComponents:
         if not is_on or not self.preparation.prepare(
             reason, successor, now, is_asked=is_asked, must=must, is_pausable=is_pausable
         ):
-            self.resign(reason, now, successor)
+            self.finish_leaving(reason, now, successor)
+
+    def finish_leaving(
+        self, reason: Reason, now: Instant, successor: str | None, *, is_prepared: bool = False
+    ) -> None:
+        """Resign, now that no resource manager is awaited."""
+        if self.active and self.preparation.skipped:
+            self.out.log("clean_stop_skipped", manager=RUNNER)
+        successor = successor or self.preparation.default_successor
+        self.resign(reason, now, successor, is_prepared=is_prepared)
 
     def leave_for_stop(self, reason: Reason, now: Instant) -> None:
         """Step down because this daemon is stopping, or that of a voter that the quorum needs.

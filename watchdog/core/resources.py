@@ -51,6 +51,7 @@ class ResourceManagers:
         self._fenced = self._promoted = 0
         """The last epochs in which fencing and promotion finished; used only with two managers."""
         self._fenced_ns = 0
+        self._substitutes: dict[str, str] = {}
         self._outdated_ms: int | None = None
         """The `measured_ms` of the keeper's report whose WAL position no longer counts."""
 
@@ -77,11 +78,18 @@ class ResourceManagers:
             self._outdated_ms = self.keeper_report.measured_ms
             self._publish()
 
+    def replace_payloads(self, substitutes: dict[str, str]) -> None:
+        """Send these texts to the peers instead of the state of the named managers."""
+        if substitutes != self._substitutes:
+            self._substitutes = substitutes
+            self._publish()
+
     def _publish(self) -> None:
         payload, runner = self.keeper_report.payload, self._reports.get(RUNNER)
         if self._outdated_ms == self.keeper_report.measured_ms:
             payload = with_outdated_position(payload)
-        self.payloads = payload, runner.payload if runner else ""
+        sent = {KEEPER: payload, RUNNER: runner.payload if runner else ""} | self._substitutes
+        self.payloads = sent[KEEPER], sent[RUNNER]
 
     def services_reported(self, event: ServicesReported) -> None:
         self._services, texts = event, dict(event.alarms)

@@ -7,6 +7,7 @@ Durations are integer nanoseconds (`_ns`); messages between nodes carry millisec
 from dataclasses import dataclass
 from typing import Final
 
+from watchdog.child.resource_api import KEEPER, RUNNER
 from watchdog.core.members.membership import MemberEntries, MemberEntry, Membership
 from watchdog.timing.instant import SECOND
 from watchdog.timing.intervals import Timing
@@ -82,6 +83,13 @@ class Settings:
     """This node manages PostgreSQL or a promotable service."""
     start_wait_ns: int = 0
     """How long to wait for a better candidate when the cluster starts; 0 for no wait."""
+
+    @property
+    def runner(self) -> str | None:
+        """The name under which the service runner reports; None if this node has no services."""
+        if not self.has_services:
+            return None
+        return RUNNER if self.has_two_managers else KEEPER
 
     def first_list(self) -> tuple[Membership, bytes]:
         """Return the member list as it was at startup, and its digest."""

@@ -318,6 +318,8 @@ _ElectionInfo = Literal[
     # [`reason_code`](ipc.md#reason-codes), `successor`
     "prepares",
     "resigns",
+    # a failed coordinator steps down without its hung `manager`, and kills its workloads
+    "clean_stop_skipped",
     # the node `to` is not ready, or an external address might not follow a failback: `reason`
     "failback_postponed",
     # the successor is not ready: `reason`

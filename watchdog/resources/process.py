@@ -88,6 +88,7 @@ class GuardianClient:
 
 DESCRIPTORS: Final = ("plan", "guard", "memory", "history", "reload")
 REPEAT_S: Final = 5.0
+PULSE_S: Final = 1.0
 SILENT_S: Final = REPEAT_S + 3
 VALID_MS: Final = 15_000
 """The node process discards a report that is not repeated within this time."""
@@ -110,12 +111,22 @@ class ManagerLink:
         self._log = log
         self._link = NodeLink(ipc.path, ipc.authkey_file, REPEAT_S, self, log, name)
         self._sent: dict[str, object] = {}
+        self._handing_over = asyncio.Event()
+        self._pulse = 0
 
     async def run(self) -> None:
         """Run the manager and keep it connected to the election process, until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._link.run())
+            tasks.create_task(self._pulse_during_handovers())
             await self._manager.run(self)
+
+    async def _pulse_during_handovers(self) -> None:
+        while True:
+            await self._handing_over.wait()
+            await asyncio.sleep(PULSE_S)
+            self._pulse += 1
+            self.publish()
 
     def apply_plan(self, update: PlanUpdate) -> None:
         self._link.change(update.plan.node.ipc.authkey_file, REPEAT_S)
@@ -127,7 +138,8 @@ class ManagerLink:
 
     def publish(self) -> None:
         if (report := self._manager.report()) is not None:
-            self._send("report", {"own": report.to_message(), "valid_ms": VALID_MS})
+            own = report._replace(pulse=self._pulse if report.is_killable else 0).to_message()
+            self._send("report", {"own": own, "valid_ms": VALID_MS})
 
     def send_status(self, body: Mapping[str, object]) -> None:
         self._send("answer", {"rid": 0, "ok": True, "body": body})
@@ -151,7 +163,12 @@ class ManagerLink:
 
     def pushed(self, push: dict[str, Any]) -> None:
         if push.get("event") == VIEW_EVENT:
-            self._manager.update_cluster(ClusterView.from_message(push))
+            view = ClusterView.from_message(push)
+            if view.preparation:
+                self._handing_over.set()
+            else:
+                self._handing_over.clear()
+            self._manager.update_cluster(view)
         elif push.get("event") == "request":
             self._manager.execute(push)
 

@@ -33,6 +33,7 @@ from watchdog.core.events import (
     Event,
     MaintenanceLoaded,
     MessageReceived,
+    ServicesGone,
     UplinkChanged,
     VipLinksChanged,
 )
@@ -63,6 +64,7 @@ from watchdog.shell.monitors.inspection import InspectionMonitor
 from watchdog.shell.monitors.moves import MoveTracker
 from watchdog.shell.monitors.peer_links import CloneMonitor, RttMonitor, StrandedMonitor
 from watchdog.shell.monitors.self_test import SelfTest
+from watchdog.shell.monitors.service_cgroups import ServiceCgroups
 from watchdog.shell.monitors.serving import ServingMonitor
 from watchdog.shell.monitors.uplink import InterfaceWatch
 from watchdog.shell.probes.observer import Observer, ResolverClient
@@ -262,6 +264,7 @@ class NodeDaemon:
         self._clones = CloneMonitor(
             plan.node.name, self._peers, self._inbox, clock.boot_ns, self._restart_superseded
         )
+        self._cgroups = ServiceCgroups(plan.node.data_dir)
         self._moves = MoveTracker()
         self._notify_state: packets.StateReported | None = None
         self._damage = self._unrecorded = ""
@@ -533,6 +536,8 @@ class NodeDaemon:
             self._network.observe(event.peer, event.message)
             self._externals.observe(event.message)
         self._detect_move()
+        if self._election.node.awaits_service_stop and self._cgroups.are_stopped():
+            self._inbox.put_local(ServicesGone())
         if isinstance(event, UplinkChanged) and event.up:
             self._peers.wake()
         if isinstance(event, VipLinksChanged):

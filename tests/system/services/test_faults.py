@@ -243,6 +243,40 @@ def test_the_sentinel_stops_the_services_of_a_hung_guardian(lab: Managed) -> Non
     lab.wait(lambda: f"{old} data stops" in lab.events())
 
 
+def test_without_guardian_and_runner_only_an_owed_stop_blocks_the_successor(lab: Managed) -> None:
+    cluster, old = lab.cluster, lab.settled()
+    runner = cluster.helper_pid(old, b"watchdog.resources.services")
+    guardian = cluster.guardian_pid(old)
+    os.kill(guardian, signal.SIGSTOP)
+    try:
+        os.kill(runner, signal.SIGKILL)
+        lab.groups(old).owe("data")
+        other = _other(lab, old)
+        lab.wait(lambda: f"may still run on {old}" in str(cluster.status(other)))
+        lab.groups(old).waive("data")
+        cluster.wait("the successor's services", lambda: lab.events()[1:], 20)
+        new = lab.serving(old)
+        assert lab.events() == [f"{new} data starts", f"{new} app starts"]
+    finally:
+        os.kill(guardian, signal.SIGCONT)
+
+
+def test_a_failed_coordinator_does_not_wait_for_its_hung_runner(lab: Managed) -> None:
+    old = lab.settled()
+    runner = lab.cluster.helper_pid(old, b"watchdog.resources.services")
+    os.kill(runner, signal.SIGSTOP)
+    try:
+        lab.command(old, "inform", old, "dead")
+        lab.cluster.wait("the successor's services", lambda: lab.events()[1:], 15)
+        new = lab.serving(old)
+        assert lab.events() == [f"{new} data starts", f"{new} app starts"]
+        assert "event=clean_stop_skipped" in lab.log(old)
+    finally:
+        os.kill(runner, signal.SIGCONT)
+        lab.command(old, "inform", old, "alive")
+    lab.wait(lambda: f"{old} data stops" in lab.events())
+
+
 def test_a_missing_agent_and_a_hung_runner_are_found_before_a_failover(lab: Managed) -> None:
     leader = lab.settled()
     first, second = (name for name in lab.cluster.names if name != leader)

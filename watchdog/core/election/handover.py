@@ -15,9 +15,9 @@ records already durable (docs/internals/election.md, "Slow disks").
 `HandoverPreparation` stops the workloads of the coordinator cleanly before a planned handover. The
 services are stopped first and PostgreSQL last, while the node keeps its VIPs and its lease. The
 node steps down when everything has stopped and the successor is eligible. If stopping fails or
-times out, the node remains coordinator and raises an alarm, unless its daemon is shutting down. If
-the lease expires meanwhile, the handover is cancelled and the VIPs are removed on time
-(docs/internals/election.md, "Preparation").
+times out, the node remains coordinator and raises an alarm, unless its daemon is shutting down or
+`watchdog.core.health.hung_runner` lets it skip the runner. If the lease expires meanwhile, the
+handover is cancelled and the VIPs are removed on time (docs/internals/election.md, "Preparation").
 
 The *guardian* is the privileged process that adds and removes the VIPs. An *epoch* is the term in
 which a node became leader. The *resource managers* run PostgreSQL and the services.
@@ -158,6 +158,11 @@ class HandoverPreparation:
         self._reports = dict.fromkeys(STOP_ORDER, PreparationReported())
         self._connected: set[str] = set()
         self.is_keeper_ineligible = False
+        self.is_urgent = False
+        """This node has failed, and has plain services. `HungRunner` sets this and the next two."""
+        self.skipped: str | None = None
+        """The runner's name if it is not awaited, so that the teardown kills the services."""
+        self.default_successor: str | None = None
         self._no = 0
         self._limit_ns = 0
         self._paused_until_ns = self._verdict_retry_ns = 0
@@ -189,6 +194,9 @@ class HandoverPreparation:
         """Record that the resource manager `source` disconnected. Its last report stays valid."""
         self._connected.discard(source)
 
+    def is_manager_connected(self, manager: str) -> bool:
+        return manager in self._connected
+
     def plan_for(self, manager: str) -> PendingResignation | None:
         """Return the pending resignation once it is `manager`'s turn to stop; otherwise None."""
         plan = self.plan
@@ -202,7 +210,7 @@ class HandoverPreparation:
         """
         if self.is_keeper_ineligible and not self.is_needed:
             return []
-        needed = [name for name in STOP_ORDER if self._reports[name].is_needed]
+        needed = [x for x in STOP_ORDER if self._reports[x].is_needed and x != self.skipped]
         return [name for name in needed if name in self._connected or not must]
 
     # --- the resignation
@@ -234,7 +242,7 @@ class HandoverPreparation:
         if self.is_backing_off(reason, now) and not is_asked and not must:
             return True
         if lost := [name for name in awaited if name not in self._connected]:
-            self._fail(reason, f"its {lost[0]} does not answer", now)
+            self._fail_without(lost[0], reason, now)
             return True
         self._no += 1
         self._limit_ns = fixed_ns if must else self._ctx.store.stretched(fixed_ns)
@@ -267,17 +275,19 @@ class HandoverPreparation:
             plan.successor, plan.is_done = report.successor or None, True
             if plan.successor is None or self._may_lead(plan.successor, now):
                 return self._end(plan)
-        if manager not in self._connected:
-            failure = f"its {manager} has ended"
-        elif now.boot_ns >= plan.until_ns:
+        is_lost = manager not in self._connected
+        if now.boot_ns >= plan.until_ns:
             failure = failure or f"not done within {self._limit_ns // SECOND} s"
-        if not failure:
+        if not failure and not is_lost:
             return None
         if plan.must:
             plan.successor, plan.is_done = None, False
             return self._end(plan)
         self.plan = None
-        self._fail(plan.reason, failure, now)
+        if is_lost:
+            self._fail_without(manager, plan.reason, now)
+        else:
+            self._fail(plan.reason, failure, now)
         return None
 
     def _has_stopped(self, manager: str, plan: PendingResignation) -> bool:
@@ -295,11 +305,24 @@ class HandoverPreparation:
         hello = roster.peers[name].hello if name in roster.peers else None
         return hello is not None and hello.eligible and roster.is_candidate(name, now)
 
+    def _fail_without(self, manager: str, reason: Reason, now: Instant) -> None:
+        """Report a lost manager. A failed node retries once its runner is back or skipped."""
+        is_runner = manager in (RUNNER, self._ctx.settings.runner)
+        why = f"its {'service runner' if is_runner else 'keeper'} does not answer"
+        is_planned = reason.code in (ReasonCode.DRAINED, ReasonCode.FAILBACK)
+        if is_runner and self.is_urgent and not is_planned:
+            self._raise_alarm(reason, why)
+        else:
+            self._fail(reason, why, now)
+
     def _fail(self, reason: Reason, why: str, now: Instant) -> None:
         self._failed |= {reason.code, ReasonCode.FAILBACK}
         self._paused_until_ns = now.boot_ns + self._pause_ns
         self._verdict_retry_ns = now.boot_ns + self._pause_ns // CALLED_DEAD_DIVISOR
         self._pause_ns = min(2 * self._pause_ns, PAUSE_MAX_NS)
+        self._raise_alarm(reason, why)
+
+    def _raise_alarm(self, reason: Reason, why: str) -> None:
         alarm = alarm_texts.HANDOVER_FAILED
         if reason.code is ReasonCode.SWITCHOVER:  # it is not retried
             alarm = alarm_texts.SWITCHOVER_CANCELLED

@@ -7,7 +7,7 @@ again. Standbys send each other fewer messages while they follow a coordinator
 
 `own_findings` collects what this node has found that could keep it from voting or taking over. A
 finding is a code and a text. The findings are sent to all peers, so that `watchdog.core.failover`
-reaches the same verdict on every node. They never influence an election.
+reaches the same verdict on every node. No vote depends on them.
 """
 
 from collections.abc import Collection

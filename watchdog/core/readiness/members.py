@@ -123,10 +123,21 @@ def _of_findings(row: CoreNodeStatus, workloads: Workloads) -> Iterator[Problem]
         if code in HIDDEN_REASONS:
             continue
         if condition := _condition_of(code, row, workloads):
-            yield findings.problem(name, condition, text)
+            problem = findings.problem(name, condition, text)
+            is_stuck = code == Code.HANDOVER_FAILED and _has_failed(row)
+            yield problem.preventing_failover() if is_stuck else problem
         else:
             severity = Severity.PROBLEM if code.upper() in row["alarms"] else Severity.WARNING
             yield findings.verbatim(name, code, text, severity)
+
+
+def _has_failed(row: CoreNodeStatus) -> bool:
+    """Return True if a coordinator should hand over because of a failure, not for maintenance."""
+    if row["rank"][0] == CALLED_DEAD_RANK:
+        return True
+    if any(x["on_fail"] == "release" and symptoms.is_failing(x) for x in checks_of(row["facts"])):
+        return True
+    return not row["eligible"] and row["reason_code"] is not ReasonCode.DRAINED
 
 
 def _condition_of(code: str, row: CoreNodeStatus, workloads: Workloads) -> Condition | None:

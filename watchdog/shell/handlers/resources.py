@@ -46,7 +46,13 @@ def events_of(manager: str, own: NodeHealth) -> list[Event]:
             details.promised_until_ms,
         ),
         PreparationReported(
-            step.needed, step.heir, step.done, step.successor, step.failure, manager
+            step.needed,
+            step.heir,
+            step.done,
+            step.successor,
+            step.failure,
+            manager,
+            details.killable,
         ),
     ]
 

@@ -386,3 +386,9 @@ def test_a_coordinator_that_stays_although_a_quorum_calls_it_dead_is_an_outage()
     cluster = SelfTestedCluster(THREE)
     cluster.do("others-call b dead; others-call c dead; others-call a dead; tick 1s")
     assert [x["node"] for x in cluster.verdict()["problems"] if x["severity"] == "outage"] == ["a"]
+
+
+def test_a_failed_coordinator_that_cannot_hand_over_is_not_ready() -> None:
+    cluster = SelfTestedCluster(THREE)
+    cluster.do("check a up; serve a; verdict a a dead; tick 1s; worked a b lag; tick 1s")
+    assert cluster.cause() == ("not_ready", "a", "handover_failed")

@@ -65,6 +65,10 @@ class Cause(Enum):
     PEER_SILENT = "waiting for the service runner of {node}"
     PEER_PROBING = "waiting until {node} confirms that {service} is not active there"
     PEER_STUCK = "{service} is not started, because it could not be stopped on {node}"
+    PEER_UNCONFIRMED = (
+        "{service} is not started, because services may still run on {node}, whose service runner "
+        "does not answer; reboot {node} or power it off"
+    )
     PEER_HAS_OLD_NAME = "waiting until {node} has stopped {other}, which {service} may replace"
     QUOTED = "{detail}"
     """Fencing, the catch-up, a notification, the stamp or the eligibility gives its own reason."""

@@ -137,6 +137,10 @@ class Fencing:
         """False until this node has been unfenced once, if the agent requires that."""
         return self.needs_unfencing is False or self._unfenced is not None
 
+    def is_fenced(self, name: str, election: ElectionState) -> bool:
+        """Return True if the member `name` was fenced after it last held the lease."""
+        return self.holders.get(f"{name}@{election.servers.get(name)}", StorageHolder()).is_fenced
+
     def is_settled(self, election: ElectionState) -> bool:
         """Return True if only the coordinator may run workloads, so that no fence is pending."""
         names = [_name_of(one) for one, _ in _unreleased(self.holders)]

@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterable, Mapping
 from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
-from watchdog.child.resource_api import ClusterView, PeerFence
+from watchdog.child.resource_api import RUNNER_HUNG, STOP_UNCONFIRMED, ClusterView, PeerFence
 from watchdog.core.maintenance import FOREVER_MS, RESTART, STOP
 from watchdog.core.messages import MaintenanceEntry
 from watchdog.quorum import Weights
@@ -294,6 +294,10 @@ class RunnerPeer(NamedTuple):
     is_synced: bool = False
     """True if the peer has stored every `quorumdog service` command that this node has stored."""
     is_called_dead: bool = False
+    is_hung: bool = False
+    """The peer's node process has already waited for its runner in vain."""
+    is_stop_unconfirmed: bool = False
+    """The peer has no working runner, and its services may still be active."""
 
 
 class ElectionState(NamedTuple):
@@ -367,6 +371,8 @@ def election_state_of(me: str, view: ClusterView) -> ElectionState:
             peer.node in stores,
             stores.get(peer.node, False),
             peer.node in view.called_dead,
+            peer.payload.startswith(RUNNER_HUNG),
+            peer.payload.endswith(STOP_UNCONFIRMED),
         )
         for peer in view.others
     )

@@ -249,7 +249,7 @@ class ServicePlanner:
         is_stopping = not election.epoch and not election.is_off
         self._stopping_since_ms = (self._stopping_since_ms or now) if is_stopping else None
         self._silent_ms = {
-            peer.name: self._silent_ms.get(peer.name, now)
+            peer.name: now - SILENT_MS if peer.is_hung else self._silent_ms.get(peer.name, now)
             for peer in election.peers
             if peer.payload is None
         }
@@ -500,6 +500,16 @@ class ServicePlanner:
                 return peer.payload.rows.get(service.plan.name, ServiceRow())
         return ServiceRow()
 
+    def _peer_question(self, service: ServiceState) -> str:
+        """Return the coordinator's probe request, or without one, that of the highest epoch.
+
+        A node that cannot vote follows no coordinator, but its answer is awaited all the same.
+        """
+        if self.election.coordinator:
+            return self._coordinator_row(service).question
+        rows = (x.payload.rows.get(service.plan.name) for x in self.election.peers if x.payload)
+        return max((x.question for x in rows if x), key=lambda x: (x.find("."), x), default="")
+
     def _source_of(self, service: ServiceState) -> str:
         """Return the peer whose promoted instance the local one must follow, or ""."""
         is_promoted = self._coordinator_row(service).state == "promoted"
@@ -521,7 +531,7 @@ class ServicePlanner:
         is_down = service.status in ("failed", "stopping") or service.outside.wants_start
         token = service.probe_request
         if not self._is_coordinator:
-            token = self._coordinator_row(service).question
+            token = self._peer_question(service)
         elif (
             (service.epoch and not is_down)
             or service.is_unmanaged
@@ -660,6 +670,8 @@ class ServicePlanner:
         """Return why the service may still be active on a peer; None if all have answered."""
         name = service.plan.name
         for peer in self.election.peers:
+            if peer.is_stop_unconfirmed and not self.fencing.is_fenced(peer.name, self.election):
+                return Blocker(Cause.PEER_UNCONFIRMED, name, peer.name)
             if peer.name in self._silent_ms and not (peer.name in silent or peer.is_witness):
                 return Blocker(Cause.PEER_SILENT, name, peer.name)
             if peer.payload and peer.payload.is_cut_off:

@@ -107,6 +107,7 @@ def report_of(planner: ServicePlanner, own: ServicesPayload, view: ClusterView) 
         ),
         payload=fencing.payload_prefix(digest) + own.text,
         record="" if planner.is_empty_coordinator else _required_prefix(planner, view.epoch),
+        is_killable=all(x.plan.where != "promoted" for x in planner.services.values()),
     )
 
 

@@ -263,7 +263,7 @@ def test_a_manager_that_dies_while_preparing_is_not_waited_for() -> None:
     rig = working()
     request_switchover(rig)
     rig.step(ev.LifecheckLost("keeper", "gone"))
-    assert "its keeper has ended" in alarms(rig)[AlarmName.HANDOVER_FAILED]
+    assert "its keeper does not answer" in alarms(rig)[AlarmName.HANDOVER_FAILED]
 
 
 # --- the successor

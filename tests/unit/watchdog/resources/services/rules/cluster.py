@@ -59,6 +59,8 @@ class Cluster:
         self.coming: set[str] = set()
         self.away: set[str] = set()
         self.ineligible: set[str] = set()
+        self.without_coordinator: set[str] = set()
+        self.hung: set[str] = set()
         self.stuck: set[str] = set()
         self.silent: set[str] = set()
         self.witnesses: set[str] = set()
@@ -209,6 +211,8 @@ class Cluster:
                 None if other in self.silent else self.payloads[other],
                 is_eligible=other not in self.ineligible,
                 is_witness=other in self.witnesses,
+                is_hung=other in self.hung,
+                is_stop_unconfirmed=other in self.silent & self.stuck,
             )
             for other in NAMES
             if other != name and other not in self.away
@@ -220,6 +224,8 @@ class Cluster:
         )
         if name != election.coordinator:
             election = election._replace(epoch=0, has_vips=False, is_leaving=False, vote_source="")
+        if name in self.without_coordinator:
+            election = election._replace(coordinator=None)
         if election.two_node:
             peer = "b" if name == "a" else "a"
             needed = [name] if election.vote_source and not peers else [name, peer]

@@ -205,6 +205,40 @@ def test_a_node_without_a_runner_is_waited_for_only_a_while() -> None:
     assert cluster.settle(SILENT_MS) == ["a start data", "a start app"]
 
 
+@pytest.mark.parametrize("has_fence", [False, True])
+def test_the_services_of_a_hung_runner_move_only_after_their_stop_or_a_fence(has_fence) -> None:
+    cluster = running(has_fence=has_fence)
+    cluster.silent, cluster.hung, cluster.stuck = {"a"}, {"a"}, {"a"}
+    cluster.elect("b")
+    assert cluster.settle() == []
+    assert bool(cluster.nodes["b"].fencing.target) == has_fence
+    assert cluster.settle(10 * SILENT_MS) == []
+    cluster.real["a", "data"] = cluster.real["a", "app"] = "stopped"
+    if has_fence:
+        cluster.nodes["b"].fencing.ended("", cluster.now)
+    else:
+        cluster.stuck.clear()
+    assert cluster.settle() == ["b start data", "b start app"]
+
+
+def test_powering_a_node_off_ends_the_wait_for_its_unconfirmed_stop() -> None:
+    cluster = running()
+    cluster.silent, cluster.stuck = {"a"}, {"a"}
+    cluster.elect("b")
+    assert cluster.settle() + cluster.settle(SILENT_MS) == []
+    assert "reboot a or power it off" in cluster.nodes["b"].waiting
+    cluster.real["a", "data"] = cluster.real["a", "app"] = "stopped"
+    cluster.away = {"a"}
+    assert cluster.settle() == ["b start data", "b start app"]
+
+
+def test_a_node_that_follows_no_coordinator_still_confirms_its_stop() -> None:
+    cluster = running()
+    cluster.without_coordinator = {"a"}
+    cluster.elect("b")
+    assert cluster.settle() == ["a stop app", "a stop data", "b start data", "b start app"]
+
+
 def test_a_pause_delays_the_restart() -> None:
     """And the failure does not count."""
     cluster = running()

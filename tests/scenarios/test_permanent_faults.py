@@ -1,0 +1,32 @@
+"""A short run of the simulator's liveness mode."""
+
+from contextlib import closing
+
+import pytest
+
+from tests.simulation.__main__ import main
+from tests.simulation.liveness.directed import with_faulty_coordinator
+from watchdog.timing.instant import SECOND
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.mark.parametrize("workload", ["election", "services"])
+def test_a_healthy_quorum_serves_clients_while_other_faults_last(workload):
+    assert main(["--liveness", workload, "--seeds", "24"]) == 0
+
+
+@pytest.mark.parametrize(
+    "faults",
+    [
+        ("manager hangs", "check fails"),
+        ("root disk stalls", "check fails"),
+        ("guardian freeze",),
+        ("guardian freeze", "manager gone"),
+    ],
+)
+def test_a_partly_hung_coordinator_is_replaced_within_15_seconds(faults):
+    with closing(with_faulty_coordinator("services", *faults)) as world:
+        world.expect_served()
+    (outage_ns,) = world.live_after_ns
+    assert 0 < outage_ns <= 15 * SECOND
