@@ -379,7 +379,7 @@ def simulator_faults(module: Module) -> Iterator[str]:
 
     The keeper's and the service runner's coroutines run on an event loop with a simulated clock.
     """
-    packages = "tests.simulation.postgresql", "tests.simulation.services"
+    packages = [f"tests.simulation.{x}" for x in ("postgresql", "services", "liveness.services")]
     has_own_loop = any(within(module.name, package) for package in packages)
     forbidden = {"socket", "threading"} | (set() if has_own_loop else {"asyncio"})
     for item in imports(module):

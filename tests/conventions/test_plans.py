@@ -38,7 +38,8 @@ def test_every_kind_of_nemesis_runs():
 
 
 def test_every_kind_of_simulation_runs():
-    kinds = {one.dest for one in simulation._parser()._actions if one.const is True}
+    options = simulation._parser()._actions
+    kinds = {one.dest for one in options if one.const is True or one.nargs == "*"}
     assert set(re.findall(r"make sim .*--(\w+)", EXTENDED)) == kinds
 
 

@@ -10,6 +10,7 @@ import time
 from collections.abc import Iterator, Sequence
 
 from tests.simulation import report
+from tests.simulation.liveness.mix import FIRST_LIVENESS_SEED, WORKLOADS, workload_of
 from tests.simulation.mix import PROFILES, TOPOLOGIES, name_of
 from tests.simulation.pairs.mix import FIRST_PAIR_SEED
 from tests.simulation.postgresql.mix import FIRST_SEED
@@ -28,6 +29,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
     """Run what the arguments ask for. Returns the exit code."""
     parser = _parser()
     options = parser.parse_args(arguments)
+    if options.liveness is not None and (options.postgresql or options.pairs or options.services):
+        parser.error("--liveness takes the workload as its value, as in --liveness postgresql")
     if options.seed is not None:
         return _one(options)
     if options.hours is None and options.seeds is None:
@@ -63,6 +66,12 @@ def _parser() -> argparse.ArgumentParser:
         action="store_true",
         help=f"only replicated services: count from {FIRST_SERVICE_SEED}",
     )
+    parser.add_argument(
+        "--liveness",
+        nargs="*",
+        choices=WORKLOADS,
+        help=f"permanent faults, for these workloads or all: count from {FIRST_LIVENESS_SEED}",
+    )
     return parser
 
 
@@ -92,6 +101,8 @@ def _one(options: argparse.Namespace) -> int:
 
 
 def _first_seed(options: argparse.Namespace) -> int:
+    if options.liveness is not None:
+        return FIRST_LIVENESS_SEED
     if options.services:
         return FIRST_SERVICE_SEED
     return FIRST_SEED if options.postgresql else FIRST_PAIR_SEED if options.pairs else 0
@@ -113,7 +124,7 @@ def _seeds(options: argparse.Namespace) -> Iterator[int]:
 def _many(options: argparse.Namespace) -> int:
     total, started = Total(), time.monotonic()
     for outcome in run_many(
-        _seeds(options),
+        (x for x in _seeds(options) if not options.liveness or workload_of(x) in options.liveness),
         jobs=options.jobs,
         profile=options.profile,
         topology=options.nodes,

@@ -34,6 +34,7 @@ class ConfigFile:
     has_keeper: bool = False
     has_service: bool = False
     """The resource manager is the shipped service runner, with a replicated service."""
+    has_plain_service: bool = False
     ready_wait_ns: int = READY_NS
     preparation_ns: int = PREPARATION_NS
     two_node: str = ""
@@ -96,7 +97,7 @@ def settings_for(
         lifecheck_deadtime_ns=2 * SECOND,
         has_vip=True,
         has_keeper=file.has_keeper and not is_witness,
-        has_services=file.has_service and not is_witness,
+        has_services=(file.has_service or file.has_plain_service) and not is_witness,
         has_replicated_data=file.has_service,
         ready_wait_ns=file.ready_wait_ns,
         preparation_ns=file.preparation_ns,

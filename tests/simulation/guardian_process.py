@@ -192,7 +192,7 @@ class GuardianProcess:
 
     def thaw(self) -> None:
         """Run again, and process everything that has waited. The timer has fired long ago."""
-        if not (self.alive and self.frozen) or self.machine.kernel.suspended:
+        if not (self.alive and self.frozen) or not self.machine.kernel.can_thaw:
             return
         self.frozen = self.has_read_clock = False
         is_first = self.machine.rng.random() < 0.5

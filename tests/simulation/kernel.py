@@ -50,6 +50,8 @@ class Kernel:
         self.is_vip_stuck = False
         """Whether the address cannot be removed until the next boot."""
         self.suspended = False
+        self.never_thaws = False
+        """Whether a frozen process stays frozen."""
         self.has_gate = False
         """Whether the tables exist. Without them all traffic passes."""
         self.covers_port = False
@@ -58,6 +60,10 @@ class Kernel:
         self._tickets: dict[tuple[int, int], Lapse] = {}
         self._claim_s: Instant | None = None
         self._hard_ns = 0
+
+    @property
+    def can_thaw(self) -> bool:
+        return not (self.suspended or self.never_thaws)
 
     # --- the claim that counts, as the guardian accepted it
 
@@ -93,6 +99,10 @@ class Kernel:
     def end_services(self) -> None:
         """SIGKILL the services that only the coordinator may run or promote."""
         self.has_services = False
+
+    @property
+    def are_services_gone(self) -> bool:
+        return not self.has_services
 
     def clean(self) -> None:
         """Remove all that an earlier process left: VIP, hook, gate and claim."""

@@ -7,6 +7,7 @@ proportionally lower for shorter runs. Below one hour only violations count.
 from collections.abc import Iterator
 from typing import Final
 
+from tests.simulation.liveness.world import PERMANENT
 from tests.simulation.mix import KINDS
 from tests.simulation.pairs.mix import PAIR_KINDS
 from tests.simulation.postgresql.faults import POSTGRES_FAULTS
@@ -48,8 +49,9 @@ def summary(total: Total, elapsed_s: float) -> Iterator[str]:
     yield "faults by kind:"
     width = max(map(len, KINDS))
     takeovers = sorted(kind for kind in total.faults if kind.startswith("takeover: "))
+    permanent = sorted(kind for kind in total.faults if kind.startswith(PERMANENT))
     services = [kind for kind in (*SERVICE_FAULTS, FORCED) if total.faults[kind]]
-    for kind in (*KINDS, *POSTGRES_FAULTS, *PAIR_KINDS, *takeovers, *services):
+    for kind in (*KINDS, *POSTGRES_FAULTS, *PAIR_KINDS, *takeovers, *services, *permanent):
         yield f"  {kind:{width}} {total.faults[kind]:7d}"
     clusters = ", ".join(f"{name}: {count}" for name, count in sorted(total.clusters.items()))
     yield f"clusters (seeds each): {clusters}"
@@ -57,10 +59,11 @@ def summary(total: Total, elapsed_s: float) -> Iterator[str]:
         late = sorted(total.liveness)
         shown = [late[len(late) // 2], late[len(late) * 99 // 100], late[-1]]
         median, most, worst = (value // MS for value in shown)
-        yield f"healing to a holder: median {median} ms, 99 % {most} ms, worst {worst} ms"
+        what = "time without service" if permanent else "healing to a holder"
+        yield f"{what}: median {median} ms, 99 % {most} ms, worst {worst} ms"
     excused = ", ".join(f"{name}: {count}" for name, count in sorted(total.excused.items()))
     why = "state wiped or a takeover with wrong wall clocks, or an old copy put back"
-    yield f"excused ({why}): {excused or 0}"
+    yield f"{'accepted waits' if permanent else f'excused ({why})'}: {excused or 0}"
     yield (
         f"{total.hours:.2f} cluster-hours, {total.seeds} seeds, {total.faults.total()} faults, "
         f"{total.escalations} escalations, {len(total.liveness)} liveness checks, "

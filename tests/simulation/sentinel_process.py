@@ -76,7 +76,7 @@ class SentinelProcess:
 
     def thaw(self) -> None:
         """Run again, and check the guardian and the time."""
-        if self.frozen and not self.machine.kernel.suspended:
+        if self.frozen and self.machine.kernel.can_thaw:
             self.frozen = False
             self._look()
 

@@ -15,6 +15,7 @@ from functools import partial
 from typing import Final
 
 from tests.simulation.context import Violation
+from tests.simulation.liveness.mix import FIRST_LIVENESS_SEED, draw_world, workload_of
 from tests.simulation.mix import draw, name_of
 from tests.simulation.pairs.mix import FIRST_PAIR_SEED, draw_pair
 from tests.simulation.pairs.world import PairWorld
@@ -64,9 +65,12 @@ def run_seed(
     outcomes_only: bool = False,
 ) -> Outcome:
     """Run one seed to its end, or to its first violation."""
-    if seed >= FIRST_SERVICE_SEED:
+    if seed >= FIRST_LIVENESS_SEED:
+        world: World = draw_world(seed, profile=profile, topology=topology)
+        cluster = f"liveness {workload_of(seed)} {world.mix.two_node or world.mix.topology}"
+    elif seed >= FIRST_SERVICE_SEED:
         mix, engine, existing = draw_service(seed, profile=profile, topology=topology)
-        world: World = ServiceWorld(mix, engine, existing)
+        world = ServiceWorld(mix, engine, existing)
         cluster = f"{engine.name} {mix.two_node or mix.topology}"
     elif seed >= FIRST_SEED:
         mix, database = draw_cluster(seed, profile=profile, topology=topology)

@@ -8,6 +8,7 @@ import traceback
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
+from itertools import permutations
 from random import Random
 from typing import Final
 
@@ -50,9 +51,14 @@ def liveness_bound(timing: Timing, *, escalation_failed: bool) -> int:
     """
     broken = 2 * max(timing.soft_ns, SECOND) + int(1.25 * REDIAL_MAX_NS)
     restarted = 6 * SECOND + timing.promise_ns
+    return broken + restarted + failover_bound(timing) + PENALTY_MAX_NS * escalation_failed
+
+
+def failover_bound(timing: Timing) -> int:
+    """The part of `liveness_bound` that remains if a quorum is already running and connected."""
     elected = timing.promise_ns + timing.window_ns + 4 * (timing.vote_wait_ns + timing.slot_ns)
     settled = 3 * SECOND + timing.standdown_ns + timing.escalation_timeout_ns
-    return broken + restarted + elected + settled + PENALTY_MAX_NS * escalation_failed
+    return elected + settled
 
 
 class World:
@@ -183,10 +189,7 @@ class World:
         if not (self.file.has_postgresql or self.file.has_service):  # their data ranks first
             BestNodeWins(self, self.voters)
         for number in range(1, self.mix.rounds + 1):
-            self.is_faulting = True
-            self.heap.after(self._gap(), self._nemesis)
-            self.advance(self.mix.phase_ns)
-            self.is_faulting = False
+            self.run_faults()
             self.heal()
             if number == self.mix.rounds and self.mix.stays_slow:
                 self._sync_ns = SYNC_MAX_NS
@@ -194,6 +197,13 @@ class World:
             self.expect_progress()
         if STOP_ALL in self.mix.kinds and self.mix.has_keeper and not self.mix.room:
             self.stop_and_start()
+
+    def run_faults(self) -> None:
+        """Inject random faults for one round."""
+        self.is_faulting = True
+        self.heap.after(self._gap(), self._nemesis)
+        self.advance(self.mix.phase_ns)
+        self.is_faulting = False
 
     def stop_and_start(self) -> None:
         """Stop all daemons, which must kill no workload, and start them again."""
@@ -266,24 +276,45 @@ class World:
         if not self.mix.room and any(m.file.members != self.file.members for m in self.machines):
             self.finish_edit()
         for machine in self.voters:
-            machine.disk.is_slow = machine.disk.fails = False
-            machine.hook_fails = 0
-            machine.is_nft_busy = False
-            machine.resume()
-            if machine.sentinel is not None:
-                machine.sentinel.thaw()
-            if machine.guardian is not None:
-                machine.guardian.freeze_at_act = 0
-                machine.guardian.thaw()
-            if machine.node is not None:
-                machine.node.thaw()
-            machine.set_uplink(up=True)
-            machine.set_vip_link(USABLE)
-            machine.lifecheck.heal()
-            machine.keeper.start()
-            self._adopt_file(machine)
-            machine.start_service()
-            machine.power_on()
+            self._heal_machine(machine)
+
+    def heal_only(self, machines: list[Machine]) -> None:
+        """End the faults of `machines` and of the paths between them. All others never end."""
+        self.heals += 1
+        self.context.strangers.clear()
+        cuts = [
+            (a.index, b.index)
+            for a, b in permutations(self.machines, 2)
+            if not (self.network.up[a.index][b.index] or (a in machines and b in machines))
+        ]
+        self.network.heal()
+        self.network.cut(cuts)
+        with self._judged():
+            for machine in self.machines:
+                if machine in machines:
+                    self._heal_machine(machine)
+                else:
+                    machine.kernel.never_thaws = True
+
+    def _heal_machine(self, machine: Machine) -> None:
+        machine.disk.is_slow = machine.disk.fails = False
+        machine.hook_fails = 0
+        machine.is_nft_busy = False
+        machine.resume()
+        if machine.sentinel is not None:
+            machine.sentinel.thaw()
+        if machine.guardian is not None:
+            machine.guardian.freeze_at_act = 0
+            machine.guardian.thaw()
+        if machine.node is not None:
+            machine.node.thaw()
+        machine.set_uplink(up=True)
+        machine.set_vip_link(USABLE)
+        machine.lifecheck.heal()
+        machine.keeper.start()
+        self._adopt_file(machine)
+        machine.start_service()
+        machine.power_on()
 
     def _adopt_file(self, machine: Machine) -> None:
         file = self.edited if self.is_edited else self.file

@@ -82,5 +82,9 @@ EXTENDED: Final = (
         Suite(f"sim-{kind}", f"make sim HOURS=20 ARGS=--{kind}")
         for kind in ("pairs", "postgresql", "services")
     ),
+    *(
+        Suite(f"sim-liveness-{workload}", f"make sim HOURS=7 ARGS='--liveness {workload}'")
+        for workload in ("election", "services", "postgresql")
+    ),
     *(Suite(f"nemesis-{name}", f"make nemesis ARGS='{words}'") for name, words in NEMESES.items()),
 )

@@ -77,6 +77,11 @@ class CommitChecker:
             if server.machine.is_serving:
                 self.last_commit_ns = server.machine.context.heap.now
 
+    def bytes_lacking(self, server: PostgresServer) -> int:
+        """How much of the acknowledged WAL `server` does not have."""
+        ends, written = self._acknowledged.items(), server.data.written
+        return sum(max(0, end - written.get(one, one.begin)) for one, end in ends)
+
     def on_release(self, _: Any, __: str, release: Release) -> None:
         """A coordinator has stepped down."""
         if release.prepared > self._handover_epoch and release.successor:

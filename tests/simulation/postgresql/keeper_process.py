@@ -48,12 +48,13 @@ class ManagerProcess(ABC):
         self.loop: SimulatedLoop | None = None
         self.link: ControlConnection | None = None
         self.agreed: set[int] = set()
+        self.can_start = True
         self.sends_fallback = True
         """If False, peers take this keeper for version 0.4.0."""
 
     def start(self) -> None:
         """Start the process, unless it runs or has no guardian."""
-        if self.loop is None and self._machine.guardian is not None:
+        if self.loop is None and self._machine.guardian is not None and self.can_start:
             self.loop = SimulatedLoop(self._machine)
             self.loop.create_task(self._main()).add_done_callback(asyncio.Task.result)
 
@@ -68,7 +69,7 @@ class ManagerProcess(ABC):
 
     def thaw(self) -> None:
         """SIGCONT."""
-        if self.loop is not None:
+        if self.loop is not None and not self._machine.kernel.never_thaws:
             self.loop.is_frozen = False
             with self._redirected():
                 self.loop.run_ready()

@@ -19,7 +19,7 @@ from tests.simulation.postgresql.pairs import world_class
 from tests.simulation.postgresql.server import WRITE_MAX, PostgresServer
 from tests.simulation.postgresql.wal import RECORD, DataDirectory, Timeline
 from tests.simulation.postgresql.world import PostgresWorld
-from watchdog.core.events import Command
+from watchdog.core.events import Command, LifecheckReported, Verdict
 from watchdog.core.maintenance import DRAIN, PAUSE
 from watchdog.resources.postgresql.rules import synchronous
 from watchdog.resources.postgresql.rules.server import KeeperRecord, SetupState
@@ -1355,6 +1355,16 @@ def primary_is_lost_while_its_keeper_hangs(world, alpha, beta, gamma):
     alpha.machine.lose_power()
     _expect_no_promotion(world, beta, FAILOVER_NS)
     _expect_no_promotion(world, gamma, SECOND)
+
+
+@scenario()
+def unhealthy_primary_stays_while_its_keeper_hangs(world, alpha, beta, _):
+    """Commits may have stopped waiting for the standbys since the keeper's last report."""
+    world.advance(5 * SECOND)
+    alpha.machine.keeper.loop.is_frozen = True
+    alpha.machine.node.post(LifecheckReported(alpha.machine.name, Verdict.DEAD, "web: down"))
+    _expect_no_promotion(world, beta, 25 * SECOND)
+    assert alpha.machine.kernel.has_vip
 
 
 @scenario("2w", standby_count=0)

@@ -120,6 +120,7 @@ class PostgresServer:
         """The error with which the keeper's reads of `pg_wal` fail."""
         """A tablespace with tables is not mounted. PostgreSQL does not notice."""
         self.has_clients = True
+        self.can_start = True
         self.start_window_ns = 0
         """A minor release before May 2025: how long after a start commits ignore the list."""
         self.names_override: str | None = None
@@ -193,6 +194,9 @@ class PostgresServer:
     def start(self, pid: int = 0) -> None:
         """Start the server. It exits if its data is beyond the fork of the newest timeline."""
         data = self.data
+        if not self.can_start:
+            self.trace("exited at startup")
+            return
         if data.is_locked and not pid:
             self.trace("could not create postmaster.opts")
             return

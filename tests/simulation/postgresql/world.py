@@ -92,13 +92,17 @@ class PostgresWorld(World):
         """Long queries, paused replay and apply delays stay: they are not faults."""
         super()._heal()
         for server in self.servers:
-            server.replay_speed, server.slowness_ns = FULL_SPEED, 0
-            server.sync_ns, server.is_disk_hung = 0, False
-            server.is_cut_off, server.has_clients = False, True
-            server.lacks_volume, server.wal_errno = False, 0
-            server.continue_postmaster()
-            if server.instance is not None:
-                server.instance.checkpointer_busy_until_ns = 0
+            self.heal_server(server)
+
+    @staticmethod
+    def heal_server(server: PostgresServer) -> None:
+        server.replay_speed, server.slowness_ns = FULL_SPEED, 0
+        server.sync_ns, server.is_disk_hung = 0, False
+        server.is_cut_off, server.has_clients = False, True
+        server.lacks_volume, server.wal_errno = False, 0
+        server.continue_postmaster()
+        if server.instance is not None:
+            server.instance.checkpointer_busy_until_ns = 0
 
     def make_synchronous(self, count: int = 1, listed: tuple[str, ...] = ("*",)) -> None:
         """From now on commits wait for `count` standbys, and none may be lost."""

@@ -7,7 +7,6 @@ from types import SimpleNamespace
 from typing import Any, Final
 
 from tests.simulation.postgresql.event_loop import local_machine
-from tests.simulation.services.worker import SimulatedWorker
 from watchdog.resources import process
 from watchdog.resources.services import ocf_environment, runner, stamp_file
 from watchdog.resources.services.mariadb import MariadbServer
@@ -96,7 +95,7 @@ def _stub(**members: object) -> Any:
 
 
 REPLACEMENTS: Final[tuple[tuple[Any, str, Any], ...]] = (
-    (runner, "ServiceWorker", SimulatedWorker),
+    (runner, "ServiceWorker", lambda *arguments: local_machine().worker_class(*arguments)),
     (runner, "SlotFile", StateFile),
     (runner, "Path", RunFile),
     (runner, "DefinitionFile", _stub(read=list, write=list)),

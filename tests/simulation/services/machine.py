@@ -10,6 +10,7 @@ from tests.simulation.node_process import GUARD_DELAY_NS, NodeProcess
 from tests.simulation.pairs.machine import PairMachine
 from tests.simulation.services.agents import AttributeFiles
 from tests.simulation.services.runner_process import RunnerProcess
+from tests.simulation.services.worker import SimulatedWorker
 from watchdog.child.packets import VipsWanted
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.policy import STOP_NS, Policy
@@ -30,6 +31,10 @@ class ServiceKernel(Kernel):
         if self.held_epoch:
             self._machine.server.kill()
         self.permitted_epoch = self.held_epoch = 0
+
+    @property
+    def are_services_gone(self) -> bool:
+        return not (self.permitted_epoch or self.held_epoch)
 
     def is_permitted(self, epoch: int) -> bool:
         return 0 < epoch == self.permitted_epoch
@@ -64,6 +69,7 @@ class ServiceMachine(PairMachine):
     """On a witness `server` is never started."""
 
     guardian_class = ServiceGuardian
+    worker_class = SimulatedWorker
 
     def __init__(self, world: Any, name: str, file: ConfigFile) -> None:
         super().__init__(world.context, len(world.machines), name, file)

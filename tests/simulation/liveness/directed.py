@@ -1,0 +1,25 @@
+"""Liveness worlds with chosen faults."""
+
+from dataclasses import replace
+
+from tests.simulation.liveness.postgresql import PostgresLivenessWorld
+from tests.simulation.liveness.services import PlainServiceWorld
+from tests.simulation.liveness.world import LivenessWorld
+from tests.simulation.mix import draw
+from tests.simulation.postgresql.mix import DatabaseConfig
+
+
+def with_faulty_coordinator(workload: str, *kinds: str) -> LivenessWorld:
+    """Return three nodes whose coordinator has just got the faults `kinds`. Close it after use."""
+    mix = draw(0, profile="default", topology="3")
+    mix = replace(mix, kinds=(), on_loss_release=False, has_keeper=workload != "election")
+    if workload == "postgresql":
+        world: LivenessWorld = PostgresLivenessWorld(mix, DatabaseConfig())
+    else:
+        world = PlainServiceWorld(mix) if workload == "services" else LivenessWorld(mix)
+    world.start_cluster()
+    coordinator = world.holder
+    world.keep_healthy([machine for machine in world.machines if machine is not coordinator])
+    for kind in kinds:
+        world.break_permanently(coordinator, kind)
+    return world

@@ -1,0 +1,95 @@
+"""Liveness with PostgreSQL: a client must be able to connect through the VIP, and commit."""
+
+from typing import Final
+
+from tests.simulation.liveness.faults import MANAGER_FAULTS, PermanentFault, stall_root_disk
+from tests.simulation.liveness.world import LivenessWorld
+from tests.simulation.postgresql.keeper_process import DRAIN_MS
+from tests.simulation.postgresql.machine import PostgresMachine
+from tests.simulation.postgresql.server import RETRY_NS, PostgresServer
+from tests.simulation.postgresql.wal import Timeline
+from tests.simulation.postgresql.world import PostgresWorld
+from watchdog.timing.instant import MS, SECOND
+
+HUNG_S: Final = 35
+"""The default time until a server counts as hung, and the time to confirm a successor."""
+FALLBACK_NS: Final = 8 * SECOND
+LACKS_COMMITS: Final = "the quorum lacks more commits than a failover may lose"
+OUTDATED: Final = "the quorum has allowed the primary to commit alone"
+
+
+def _hang_disk(machine: PostgresMachine) -> None:
+    machine.postgres.is_disk_hung = True
+
+
+def _hang_all_disks(machine: PostgresMachine) -> None:
+    stall_root_disk(machine)
+    _hang_disk(machine)
+
+
+def _hang_postmaster(machine: PostgresMachine) -> None:
+    if machine.postgres.instance is not None:
+        machine.postgres.instance.is_hung = True
+
+
+def _crash_server(machine: PostgresMachine) -> None:
+    machine.postgres.can_start = False
+    machine.postgres.kill()
+
+
+class PostgresLivenessWorld(LivenessWorld, PostgresWorld):
+    workload_faults = MANAGER_FAULTS | {
+        "server crashes": PermanentFault(_crash_server),
+        "postmaster hangs": PermanentFault(_hang_postmaster, HUNG_S),
+        "data disk hangs": PermanentFault(_hang_disk, HUNG_S),
+        "all disks hang": PermanentFault(_hang_all_disks, HUNG_S),
+    }
+    workload_ns = DRAIN_MS * MS + RETRY_NS + FALLBACK_NS
+    recovery_ns = HUNG_S * SECOND
+
+    def start_cluster(self) -> None:
+        super().start_cluster()
+        self.expect_current_standby()
+
+    def keep_healthy(self, machines: list[PostgresMachine]) -> None:
+        super().keep_healthy(machines)
+        with self._judged():
+            for server in _servers_of(machines):
+                self.heal_server(server)
+
+    @property
+    def _newest(self) -> Timeline:
+        timelines = (timeline for server in self.servers for timeline in server.data.written)
+        return max(timelines, key=lambda timeline: timeline.number)
+
+    def _has_data(self, machines: list[PostgresMachine]) -> bool:
+        """Whether they can commit, and can tell that no other server has confirmed more."""
+        servers, count = _servers_of(machines), self.database.standby_count
+        if len(servers) <= count and not self.database.falls_back:
+            return False
+        if 0 < count < len(self.servers) - len(servers):
+            return False
+        is_current = any(self._newest in server.data.flushed for server in servers)
+        return is_current and not self._reason_to_protect_data(machines)
+
+    def _reason_to_protect_data(self, machines: list[PostgresMachine]) -> str:
+        servers, timeline = _servers_of(machines), self._newest
+        if any(not x.data.has_standby_signal and timeline in x.data.written for x in servers):
+            return ""
+        if max(x.keeper.stored.fallback_no or 0 for x in machines) % 2:
+            return OUTDATED
+        allowed = 0 if self.checker.is_synchronous else self.database.lag_max
+        lacking = min(map(self.checker.bytes_lacking, servers))
+        return LACKS_COMMITS if allowed is not None and lacking > allowed else ""
+
+    def _accepted_wait(self) -> str:
+        return self._reason_to_protect_data(self.healthy) or super()._accepted_wait()
+
+    def _workload_answers(self, machine: PostgresMachine) -> bool:
+        server = machine.postgres
+        has_committed = self.heap.now - self.checker.last_commit_ns < 500 * MS
+        return has_committed and server.accepts_writes and not server.instance.is_hung
+
+
+def _servers_of(machines: list[PostgresMachine]) -> list[PostgresServer]:
+    return [machine.postgres for machine in machines if machine.has_server]
