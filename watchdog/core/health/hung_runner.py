@@ -49,9 +49,8 @@ class HungRunner:
 
     @property
     def may_services_run(self) -> bool:
-        guardian = self._parts.guardian
-        is_stopped = guardian.is_off or self._are_services_gone
-        return self._parts.ctx.settings.has_services and guardian.is_connected and not is_stopped
+        is_stopped = self._parts.guardian.is_off or self._are_services_gone
+        return self._parts.ctx.settings.has_services and not is_stopped
 
     def awaits_service_stop(self, now: Instant) -> bool:
         """Return True if the peers, or the exit of this process, wait for proof of the stop."""
@@ -84,6 +83,8 @@ class HungRunner:
     def publish(self) -> None:
         """Report to the peers in place of a runner that cannot."""
         parts, runner = self._parts, self._parts.ctx.settings.runner
+        if parts.has_exited and not parts.guardian.is_connected:
+            return  # the guardian's death neither confirms a stop nor undoes one
         self._are_services_gone &= parts.leadership is None
         words = [RUNNER_HUNG] if self._is_hung else []
         if (self._is_hung or self._is_lost) and self.may_services_run:

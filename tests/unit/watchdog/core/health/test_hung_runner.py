@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from tests.unit.watchdog.core.rig import alarms, all_of, leader, phase
+from tests.unit.watchdog.core.rig import Rig, alarms, all_of, leader, phase
 from tests.unit.watchdog.core.support import settings
 from watchdog.child import packets
 from watchdog.child.resource_api import KEEPER, RUNNER
@@ -102,3 +102,20 @@ def test_the_cgroups_confirm_a_stop_in_place_of_a_frozen_guardian_for_one_tenure
     rig.step(packets.Off(all_of(rig.log, packets.Deescalate)[-1].n))
     assert leads_after(rig, 4000)
     assert rig.node.hello().payload == "unconfirmed"
+
+
+def test_the_loss_of_the_guardian_confirms_no_stop():
+    rig = coordinator(KILLABLE, LOST, FAILED)
+    rig.mute = {packets.Deescalate}
+    assert not leads_after(rig, 7000)
+    rig.step(ev.GuardianLost())
+    assert rig.node.hello().payload == "hung unconfirmed"
+
+
+def test_a_restarted_node_process_confirms_no_stop_before_its_guardian_answers():
+    rig = Rig(settings(has_services=True))
+    rig.parts.guardian.lost()  # as before the Welcome that the rig has sent
+    rig.step(ev.Ticked())
+    assert rig.node.hello().payload == "unconfirmed"
+    rig.step(packets.Welcome(0, off_clean=True))
+    assert rig.node.hello().payload == ""
