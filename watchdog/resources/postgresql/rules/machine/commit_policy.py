@@ -15,7 +15,12 @@ from typing import NamedTuple
 from watchdog.resources.postgresql.rules import synchronous
 from watchdog.resources.postgresql.rules.machine import start_window
 from watchdog.resources.postgresql.rules.machine.view import KeeperView
-from watchdog.resources.postgresql.rules.server import PrimaryRecord, ServerState, is_same
+from watchdog.resources.postgresql.rules.server import (
+    PrimaryRecord,
+    ServerRole,
+    ServerState,
+    is_same,
+)
 from watchdog.resources.postgresql.rules.synchronous import CommitPolicy
 
 
@@ -36,12 +41,20 @@ def with_files(view: KeeperView, server: ServerState) -> KeeperView:
     if record is None or record.node != view.node:
         return view._replace(unpolled_lists=frozenset())
     if server.is_known:
-        return view._replace(unpolled_lists=start_window.lists(view, server))
+        view = view._replace(unpolled_lists=start_window.lists(view, server))
+        is_ruled_out = server.role is ServerRole.PRIMARY and not view.poll.is_known
+        return with_unstored(view, server) if is_ruled_out else view
     if server.is_commit_lowered_in_files and view.policy.is_synchronous:
         view = view._replace(unpolled_lists=view.unpolled_lists | {""})  # it acts like no list
     if names is None or names == view.policy.names:
         return view
     return view._replace(unpolled_lists=view.unpolled_lists | {names})
+
+
+def with_unstored(view: KeeperView, server: ServerState) -> KeeperView:
+    """Allow for the settings of a primary that is given up before they are stored."""
+    names = server.policy.names if server.policy.waits else ""
+    return view._replace(unpolled_lists=view.unpolled_lists | ({names} - {view.policy.names}))
 
 
 def published(barrier: PolicyBarrier | None, view: KeeperView, own: PrimaryRecord) -> CommitPolicy:

@@ -60,8 +60,7 @@ def _is_lossless(view: KeeperView) -> bool:
     """
     server = view.poll if view.poll.is_known else view.server
     if server.is_known:
-        names = server.policy.names if server.policy.waits else ""
-        view = view._replace(unpolled_lists=view.unpolled_lists | ({names} - {view.policy.names}))
+        view = commit_policy.with_unstored(view, server)
     return view.policy.is_synchronous and disks.has_successor(view)
 
 

@@ -96,3 +96,9 @@ def test_a_consent_covers_only_the_commits_of_the_killed_primary(changes, may_lo
 @cases(("server", "left_s"), hung=(HUNG, 25), busy=(BUSY, 0), healthy=(PRIMARY, None))
 def test_status_learns_when_the_failover_is_due(server, left_s):
     assert report.given_up_in_s(polled(leader(), server), NOW + 1000) == left_s
+
+
+def test_the_failover_knows_of_a_list_that_was_cleared_in_the_last_poll():
+    state = polled(leader(**LOSSLESS, eviction=ACCEPTED), PRIMARY._replace(disk=STALLED))
+    assert not state.view.is_primary
+    assert not state.view.policy.is_synchronous
