@@ -456,7 +456,7 @@ KINDS: Final[dict[str, object]] = {
     "hosts": Hosts,
     "interval": Every,
     "path": Path,
-    "server timeout": Annotated[Duration, AfterValidator(_server_timeout)],
+    "server_timeout": Annotated[Duration, AfterValidator(_server_timeout)],
     "string": Text,
     "timeout": Bound,
 }

@@ -141,9 +141,9 @@ class PostgresqlPlan:
     """The file with the password of `replication_user`; None if replication was set up manually."""
     first_primary: Annotated[str | None, PlainOption("string")] = None
     """The only node whose database may be prepared for a new cluster; None allows any."""
-    hung_ms: Annotated[int, PlainOption("server timeout", key="hang_timeout")] = 30_000
+    hung_ms: Annotated[int, PlainOption("server_timeout", key="hang_timeout")] = 30_000
     """How long the primary or its disk may fail to respond before it is replaced."""
-    recovery_ms: Annotated[int, PlainOption("server timeout", key="recovery_timeout")] = 30_000
+    recovery_ms: Annotated[int, PlainOption("server_timeout", key="recovery_timeout")] = 30_000
     """How long the primary may be in crash recovery before it is replaced."""
 
     @property
