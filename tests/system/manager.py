@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Final
 
 from watchdog.cli.demo.lab import TooLateError
-from watchdog.guardian.programs.processes import find_cgroup_mount
+from watchdog.system import procfs
 
 ADDRESS: Final = "10.78.0.1"
 VIP: Final = "10.78.0.100"
@@ -146,7 +146,7 @@ class Systemd:
 
 def cgroup_of(folder: Path) -> Path:
     """The cgroup that contains all processes of the machine that is booted in `folder`."""
-    mount = find_cgroup_mount(Path("/proc/self/mountinfo").read_text(encoding="utf-8"))
+    mount = procfs.find_cgroup_mount(Path("/proc/self/mountinfo").read_text(encoding="utf-8"))
     assert mount, "no cgroup2 is mounted, and systemd needs one"
     return Path(mount) / f"quorumdog-test-{os.getpid()}-{folder.name}"
 

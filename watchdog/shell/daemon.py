@@ -33,7 +33,6 @@ from watchdog.core.events import (
     Event,
     MaintenanceLoaded,
     MessageReceived,
-    ServicesGone,
     UplinkChanged,
     VipLinksChanged,
 )
@@ -536,8 +535,8 @@ class NodeDaemon:
             self._network.observe(event.peer, event.message)
             self._externals.observe(event.message)
         self._detect_move()
-        if self._election.node.awaits_service_stop and self._cgroups.are_stopped():
-            self._inbox.put_local(ServicesGone())
+        for finding in self._cgroups.poll(is_stop_awaited=self._election.node.awaits_service_stop):
+            self._inbox.put_local(finding)
         if isinstance(event, UplinkChanged) and event.up:
             self._peers.wake()
         if isinstance(event, VipLinksChanged):

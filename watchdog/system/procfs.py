@@ -71,6 +71,16 @@ def read_all(path: str) -> bytes:
     return b""
 
 
+def find_cgroup_mount(mountinfo: str) -> str:
+    """Return the cgroup2 mount point in the text of /proc/self/mountinfo, or ""."""
+    for line in mountinfo.splitlines():
+        fields, _, tail = line.partition(" - ")
+        parts = fields.split(" ")
+        if tail.split(" ", 1)[0] == "cgroup2" and len(parts) > 4:
+            return parts[4].replace("\\040", " ")
+    return ""
+
+
 def checked_read(path: str) -> bytes:
     """Return a file of a process or cgroup; b"" only if it is empty or gone. Raises OSError."""
     try:

@@ -199,9 +199,7 @@ def proc_files() -> Target:
         if data[:1] == b"m":
             text = data[1:].decode(errors="surrogateescape")
             return (
-                VALID
-                if processes.find_cgroup_mount(text) + processes.own_cgroup_path(text)
-                else PAST
+                VALID if procfs.find_cgroup_mount(text) + processes.own_cgroup_path(text) else PAST
             )
         found = procfs.parse_stat(data[1:])
         if found is None:

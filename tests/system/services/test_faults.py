@@ -197,6 +197,29 @@ def test_a_service_that_runs_on_a_standby_is_stopped_there_first(lab: Managed) -
     assert "SERVICE_STRAY" in _alarms(lab, standby)
 
 
+def test_a_stray_instance_blocks_the_start_after_its_runner_has_died(lab: Managed) -> None:
+    """The standby's guardian has long confirmed OFF. It is frozen, so that no runner returns."""
+    cluster, leader = lab.cluster, lab.settled()
+    standby = _other(lab, leader)
+    lab.order(standby, "stop", "app")
+    lab.wait(lambda: lab.row(leader)["state"] == "stopped")
+    names = {"QUORUMDOG_NODE": standby, "QUORUMDOG_SERVICE": "app"}
+    lab.file(standby, "app.slow_stop").touch()
+    lab.forget()
+    subprocess.run([lab.file(standby, "agent"), "start"], env=os.environ | names, check=True)
+    lab.order(leader, "start", "app")
+    lab.wait(lambda: f"{standby} app stops" in lab.events())
+    guardian = cluster.guardian_pid(standby)
+    os.kill(guardian, signal.SIGSTOP)
+    try:
+        os.kill(cluster.helper_pid(standby, b"watchdog.resources.services"), signal.SIGKILL)
+        lab.wait(lambda: f"may still run on {standby}" in lab.view(leader)["waiting"])
+    finally:
+        os.kill(guardian, signal.SIGCONT)
+        lab.file(standby, "app.slow_stop").unlink()
+    assert lab.serving(standby) == leader
+
+
 def test_a_new_runner_and_a_reload_leave_the_services_running(lab: Managed) -> None:
     """And it watches them as the old one did."""
     leader = lab.settled()

@@ -17,7 +17,7 @@ from watchdog.child.resource_api import RUNNER_HUNG, STOP_UNCONFIRMED
 from watchdog.conditions.codes import Code
 from watchdog.core.components import NodeComponents
 from watchdog.core.election.leadership import Leadership, LeadershipPhase
-from watchdog.core.events import PreparationReported
+from watchdog.core.events import PendingStopsChanged, PreparationReported, ServicesGone
 from watchdog.core.maintenance import STOP
 from watchdog.status.reasons import Reason, ReasonCode
 from watchdog.timing.instant import SECOND, Instant
@@ -39,25 +39,34 @@ class HungRunner:
         """It outlasts the tenure, whose end makes a working runner report again."""
         self._are_services_gone = False
         """The cgroup tree has shown a complete stop since the last tenure."""
+        self._has_pending_stops = False
 
     def reported(self, event: PreparationReported) -> None:
         if event.manager == self._parts.ctx.settings.runner:
             self._is_killable, self._awaited_ns, self._is_hung = event.is_killable, None, False
 
-    def services_gone(self) -> None:
-        self._are_services_gone = self._parts.leadership is None
+    def cgroups_read(self, event: ServicesGone | PendingStopsChanged) -> None:
+        if isinstance(event, ServicesGone):
+            self._are_services_gone = self._parts.leadership is None
+        else:
+            self._has_pending_stops = event.has_any
 
     @property
     def may_services_run(self) -> bool:
-        is_stopped = self._parts.guardian.is_off or self._are_services_gone
+        is_stopped = self._is_torn_down and not self._has_pending_stops
         return self._parts.ctx.settings.has_services and not is_stopped
+
+    @property
+    def _is_torn_down(self) -> bool:
+        return self._parts.guardian.is_off or self._are_services_gone
 
     def awaits_service_stop(self, now: Instant) -> bool:
         """Return True if the peers, or the exit of this process, wait for proof of the stop."""
         parts = self._parts
-        if parts.leadership is not None or parts.has_exited or not self.may_services_run:
+        if parts.leadership is not None or parts.has_exited or self._is_torn_down:
             return False
-        return self._is_hung or self._is_lost or parts.store.is_lost(now)
+        is_awaited = self._is_hung or self._is_lost or parts.store.is_lost(now)
+        return parts.ctx.settings.has_services and is_awaited
 
     def update(self, now: Instant) -> None:
         """Decide what a handover may skip. Call this before a step begins or continues one."""

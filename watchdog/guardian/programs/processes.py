@@ -242,16 +242,6 @@ REMOVAL_PAUSE_S: Final = 0.01
 Watch = Callable[[int, Callable[[], None], int], None]
 
 
-def find_cgroup_mount(mountinfo: str) -> str:
-    """Return the cgroup2 mount point in the text of /proc/self/mountinfo, or ""."""
-    for line in mountinfo.splitlines():
-        fields, _, tail = line.partition(" - ")
-        parts = fields.split(" ")
-        if tail.split(" ", 1)[0] == "cgroup2" and len(parts) > 4:
-            return parts[4].replace("\\040", " ")
-    return ""
-
-
 def own_cgroup_path(cgroup: str) -> str:
     """Return the cgroup v2 path in the text of /proc/PID/cgroup, relative to the mount point."""
     for line in cgroup.splitlines():
@@ -262,7 +252,7 @@ def own_cgroup_path(cgroup: str) -> str:
 
 def _own_directory() -> str:
     """Return the directory of this process's cgroup; "" if cgroup2 is not mounted."""
-    mount = find_cgroup_mount(read_text("/proc/self/mountinfo"))
+    mount = procfs.find_cgroup_mount(read_text("/proc/self/mountinfo"))
     return mount and os.path.join(mount, own_cgroup_path(read_text("/proc/self/cgroup")))
 
 

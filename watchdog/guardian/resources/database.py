@@ -27,7 +27,7 @@ from typing import Final, NamedTuple, Self
 
 from watchdog.guardian import scheduling
 from watchdog.guardian.programs import processes
-from watchdog.guardian.programs.processes import find_cgroup_mount, own_cgroup_path
+from watchdog.guardian.programs.processes import own_cgroup_path
 from watchdog.observation import Unknown, unreadable
 from watchdog.system import libc, procfs, tcp_sockets
 from watchdog.timing import clock
@@ -393,7 +393,7 @@ def _segments() -> Iterator[_Segment]:
 
 def _own_group(pid: int, uid: int) -> tuple[str, int]:
     """Return path and inode of `pid`'s cgroup if only `uid` has processes in it, else ("", 0)."""
-    mount = find_cgroup_mount(processes.read_text("/proc/self/mountinfo"))
+    mount = procfs.find_cgroup_mount(processes.read_text("/proc/self/mountinfo"))
     path = own_cgroup_path(processes.read_text(f"/proc/{pid}/cgroup"))
     ours = own_cgroup_path(processes.read_text("/proc/self/cgroup"))
     if not mount or not path or ".." in path.split("/") or f"{ours}/".startswith(f"{path}/"):

@@ -13,6 +13,7 @@ reapers/NAME     subreapers: the ancestors of all processes that the service's a
 leased/NAME      their descendants are killed, in whatever cgroup they are
 also/NAME/PATH   the cgroup PATH is killed as well: a systemd unit, or a promoted service
 owed/NAME        killing is not enough: teardown also waits for the agent's stop
+stray/NAME       a probe has found the service active without a lease, and it has not stopped yet
 
 The *sentinel* is the process that releases VIPs and resources if the guardian fails. The *service
 runner* is the process that manages services and fencing.
@@ -25,7 +26,7 @@ from typing import Final
 
 from watchdog.guardian import scheduling
 from watchdog.guardian.programs import processes
-from watchdog.guardian.programs.processes import REMOVAL_PAUSE_S, REMOVALS_MAX, find_cgroup_mount
+from watchdog.guardian.programs.processes import REMOVAL_PAUSE_S, REMOVALS_MAX
 from watchdog.observation import Unknown, unreadable
 from watchdog.system import libc, procfs
 from watchdog.timing import clock
@@ -45,7 +46,7 @@ UNIT_QUIET_NS: Final = 50 * MS
 
 def mount() -> str:
     """Return the cgroup2 mount point, or ""."""
-    found = find_cgroup_mount(processes.read_text("/proc/self/mountinfo"))
+    found = procfs.find_cgroup_mount(processes.read_text("/proc/self/mountinfo"))
     return found if found and os.path.exists(f"{found}/cgroup.procs") else ""
 
 
@@ -188,6 +189,7 @@ class ServiceGroups:
         with contextlib.suppress(FileExistsError):
             os.mkdir(path, 0o755)
         self.allow_start(name)
+        self.mark_stray(name, is_stray=False)
         return path
 
     def start_pattern(self, name: str) -> str:
@@ -245,11 +247,15 @@ class ServiceGroups:
         """Undo `owe`: the service no longer needs its agent's `stop` to count as stopped."""
         remove(f"{self.root}/owed/{_entry(name)}")
 
+    def mark_stray(self, name: str, *, is_stray: bool) -> None:
+        """Keep a probe's finding for the node process, in case the runner dies. Raises OSError."""
+        (make if is_stray else remove)(f"{self.root}/stray/{_entry(name)}")
+
     def release(self, name: str) -> None:
         """Remove the cgroups and markers of a service that is no longer active on this node."""
         self.forbid_start(name)
         remove(self.held(name, self.epoch_of(name)))
-        for kind in ("stopping", "also", "leased", "owed"):
+        for kind in ("stopping", "also", "leased", "owed", "stray"):
             remove(f"{self.root}/{kind}/{_entry(name)}")
 
     def forget(self, name: str) -> None:

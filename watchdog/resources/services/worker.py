@@ -244,9 +244,9 @@ class ServiceWorker:
             if job.suspicion is not None:
                 return await self._examine(job.suspicion, is_up=is_up)
             if job.verb == "monitor" and job.is_stray_probe:
-                return await self._probe_for_stray()
+                return self._note_stray(await self._probe_for_stray())
             if job.verb == "monitor":
-                return await self._probe(job.monitor if is_up else None)
+                return self._note_stray(await self._probe(job.monitor if is_up else None))
             if job.verb == "follow":
                 result = await self.agent.follow(job.leader)
                 self.tracker.verify()
@@ -434,6 +434,14 @@ class ServiceWorker:
                     await self.tracker.find_main_process()
                 return result.state, f"monitor reports {result.state}: {result.text}"
         return "stopped", ""
+
+    def _note_stray(self, outcome: Outcome) -> Outcome:
+        """Record whether a probe has found the service active without a lease."""
+        plan, groups, (state, _) = self._plan, self._groups, outcome
+        if plan.where != "everywhere" and state != "failed":
+            is_active = state == ("promoted" if plan.where == "promoted" else "running")
+            groups.mark_stray(plan.name, is_stray=is_active and not groups.epoch_of(plan.name))
+        return outcome
 
     def _has_leftover(self) -> bool:
         return bool(self.agent.unit_status.state and self.agent.family.leftover)

@@ -9,24 +9,51 @@ import os
 from pathlib import Path
 from typing import Final
 
+from watchdog.core.events import Event, PendingStopsChanged, ServicesGone
+from watchdog.system import procfs
 from watchdog.system.digest import sha256
 
-MOUNTS: Final = ("/sys/fs/cgroup", "/sys/fs/cgroup/unified")
+USUAL_MOUNT: Final = "/sys/fs/cgroup"
+"""Where the guardian mounts cgroup2 if a reload adds the first service."""
 
 
 class ServiceCgroups:
-    def __init__(self, data_dir: str, mounts: tuple[str, ...] = MOUNTS) -> None:
-        self._roots: list[Path] = []
+    def __init__(self, data_dir: str, mount: str = "") -> None:
+        mountinfo = os.fsdecode(procfs.read_all("/proc/self/mountinfo"))
+        mount = mount or procfs.find_cgroup_mount(mountinfo) or USUAL_MOUNT
+        self._root: Path | None = None
+        self._had_pending_stops = False
         with contextlib.suppress(OSError):  # read now, because the disk may hang later
             status = Path(data_dir).stat()
             tag = sha256(f"{status.st_dev}:{status.st_ino}".encode()).hex()[:12]
-            self._roots = [Path(mount, f"quorumdog-services-{tag}") for mount in mounts]
+            self._root = Path(mount, f"quorumdog-services-{tag}")
 
-    def are_stopped(self) -> bool:
+    def poll(self, *, is_stop_awaited: bool) -> list[Event]:
+        """Return what the election must learn about the tree."""
+        events: list[Event] = []
+        if (has_any := self._has_pending_stops()) != self._had_pending_stops:
+            self._had_pending_stops = has_any
+            events.append(PendingStopsChanged(has_any))
+        if is_stop_awaited and self._are_stopped():
+            events.append(ServicesGone())
+        return events
+
+    def _has_pending_stops(self) -> bool:
+        """Return True if a stop is owed, a stray instance was found, or that is unknown."""
+        for kind in ("owed", "stray"):
+            try:
+                if self._root is None or _children(self._root / kind):
+                    return True
+            except FileNotFoundError:
+                continue
+            except OSError:
+                return True
+        return False
+
+    def _are_stopped(self) -> bool:
         """Return True if no service runs, may start or owes a stop; False if that is unknown."""
-        for root in self._roots:
-            with contextlib.suppress(OSError):
-                return _is_torn_down(root)
+        with contextlib.suppress(OSError):
+            return self._root is not None and _is_torn_down(self._root)
         return False
 
 

@@ -23,7 +23,7 @@ from watchdog.child.packets import Notify, RestartEnded, RestartWanted
 from watchdog.guardian import loop
 from watchdog.guardian.log import GuardianLog
 from watchdog.guardian.loop import EventLoop
-from watchdog.guardian.programs import hook_start, processes
+from watchdog.guardian.programs import hook_start
 from watchdog.guardian.programs.hook_start import HookData, HookStarter
 from watchdog.guardian.programs.hooks import HookRunner, RestartRunner
 from watchdog.guardian.programs.processes import HookGroup
@@ -31,6 +31,7 @@ from watchdog.guardian.programs.spawning import Reaper
 from watchdog.guardian.rules.actions import HooksKilled, Input
 from watchdog.guardian.rules.policy import Due
 from watchdog.plan.model import CheckPlan, HookPlan, LifecheckPlan, OnFail
+from watchdog.system import procfs
 from watchdog.timing import clock
 from watchdog.timing.instant import MS, SECOND
 
@@ -205,7 +206,7 @@ def test_orphans_of_state_change_hooks_use_no_descriptor_of_the_loop(
     tmp_path: Path, pids: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Without a cgroup they survive, and their pipes must not exhaust the loop's limit."""
-    monkeypatch.setattr(processes, "find_cgroup_mount", lambda _: "")
+    monkeypatch.setattr(procfs, "find_cgroup_mount", lambda _: "")
     monkeypatch.setattr(loop, "WATCHED_MAX", 6)
     monkeypatch.setattr(loop, "CALLS_MAX", 6)
     log = tmp_path / "log"
@@ -223,7 +224,7 @@ def test_orphans_of_state_change_hooks_use_no_descriptor_of_the_loop(
 def test_a_hook_runs_without_a_pipe_if_too_many_are_open(
     tmp_path: Path, pids: Path, monkeypatch: pytest.MonkeyPatch, event: str
 ) -> None:
-    monkeypatch.setattr(processes, "find_cgroup_mount", lambda _: "")
+    monkeypatch.setattr(procfs, "find_cgroup_mount", lambda _: "")
     monkeypatch.setattr(hook_start, "OUTPUTS_MAX", 2)
     log, seen = tmp_path / "log", tmp_path / "seen"
     nobodys = HookGroup("test", lambda _: False, is_used=False)

@@ -12,7 +12,8 @@ from collections.abc import Iterator
 import pytest
 
 from watchdog.guardian.programs import processes
-from watchdog.guardian.programs.processes import find_cgroup_mount, own_cgroup_path
+from watchdog.guardian.programs.processes import own_cgroup_path
+from watchdog.system import procfs
 
 SLEEP = [sys.executable, "-c", "import time; time.sleep(60)"]
 
@@ -137,11 +138,11 @@ UNIFIED = "29 23 0:26 / /sys/fs/cgroup rw,nosuid shared:4 - cgroup2 cgroup2 rw,n
 
 def test_cgroup2_is_found_wherever_it_is_mounted() -> None:
     """Machines with both versions have it below `unified`, without controllers. That is enough."""
-    assert find_cgroup_mount(HYBRID) == "/sys/fs/cgroup/unified"
-    assert find_cgroup_mount(UNIFIED) == "/sys/fs/cgroup"
-    assert find_cgroup_mount(HYBRID.splitlines()[0]) == ""
-    assert find_cgroup_mount("1 2 3 - cgroup2 x") == ""
-    assert find_cgroup_mount(UNIFIED.replace("/sys/fs/cgroup", "/a\\040b", 1)) == "/a b"
+    assert procfs.find_cgroup_mount(HYBRID) == "/sys/fs/cgroup/unified"
+    assert procfs.find_cgroup_mount(UNIFIED) == "/sys/fs/cgroup"
+    assert procfs.find_cgroup_mount(HYBRID.splitlines()[0]) == ""
+    assert procfs.find_cgroup_mount("1 2 3 - cgroup2 x") == ""
+    assert procfs.find_cgroup_mount(UNIFIED.replace("/sys/fs/cgroup", "/a\\040b", 1)) == "/a b"
 
 
 def test_the_own_cgroup_is_the_line_of_hierarchy_zero() -> None:

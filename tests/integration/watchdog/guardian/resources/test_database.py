@@ -13,7 +13,6 @@ import pytest
 from tests.integration import fake_postgresql
 from tests.integration.sentinel_rig import is_alive, wait_for
 from watchdog.guardian.programs import processes
-from watchdog.guardian.programs.processes import find_cgroup_mount
 from watchdog.guardian.resources.database import ProcessKiller, ServerIdentity, identify, read
 from watchdog.system import procfs
 from watchdog.timing import clock
@@ -66,7 +65,7 @@ def group(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Path | Non
     if request.param == "tree":
         yield None
         return
-    mount = find_cgroup_mount(Path("/proc/self/mountinfo").read_text())
+    mount = procfs.find_cgroup_mount(Path("/proc/self/mountinfo").read_text())
     place = Path(mount) / f"quorumdog-test-{os.getpid()}"
     place.mkdir()
     yield place

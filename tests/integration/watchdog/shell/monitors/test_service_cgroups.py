@@ -1,7 +1,10 @@
 """The node process reads the tree that guardian and runner write, here in a plain directory."""
 
+from pathlib import Path
+
 import pytest
 
+from watchdog.core.events import PendingStopsChanged, ServicesGone
 from watchdog.guardian.directories import group_tag_of
 from watchdog.guardian.resources import service_groups
 from watchdog.shell.monitors.service_cgroups import ServiceCgroups
@@ -14,7 +17,7 @@ def groups(tmp_path, monkeypatch):
 
 
 def are_stopped(groups):
-    return ServiceCgroups(groups.mount, (groups.mount,)).are_stopped()
+    return ServicesGone() in ServiceCgroups(groups.mount, groups.mount).poll(is_stop_awaited=True)
 
 
 def test_a_missing_tree_proves_nothing(groups):
@@ -42,3 +45,23 @@ def test_an_owed_stop_outlasts_the_kill(groups):
     assert not are_stopped(groups)
     groups.release("db")
     assert are_stopped(groups)
+
+
+@pytest.mark.parametrize(
+    "mark", [lambda x: x.owe("db"), lambda x: x.mark_stray("db", is_stray=True)]
+)
+def test_a_pending_stop_is_reported_once_and_lasts_until_the_release(groups, mark):
+    tree = ServiceCgroups(groups.mount, groups.mount)
+    assert tree.poll(is_stop_awaited=False) == []
+    mark(groups)
+    assert tree.poll(is_stop_awaited=False) == [PendingStopsChanged(has_any=True)]
+    groups.kill_exclusive()
+    assert tree.poll(is_stop_awaited=False) == []
+    groups.release("db")
+    assert tree.poll(is_stop_awaited=False) == [PendingStopsChanged(has_any=False)]
+
+
+def test_an_unreadable_tree_may_have_a_pending_stop(groups):
+    Path(groups.root).touch()
+    found = ServiceCgroups(groups.mount, groups.mount).poll(is_stop_awaited=True)
+    assert found == [PendingStopsChanged(has_any=True)]

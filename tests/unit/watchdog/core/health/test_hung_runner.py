@@ -119,3 +119,14 @@ def test_a_restarted_node_process_confirms_no_stop_before_its_guardian_answers()
     assert rig.node.hello().payload == "unconfirmed"
     rig.step(packets.Welcome(0, off_clean=True))
     assert rig.node.hello().payload == ""
+
+
+def test_a_stop_that_becomes_due_after_the_off_outlasts_the_runner():
+    rig = Rig(settings(has_services=True))
+    for event in (KILLABLE, ev.PendingStopsChanged(has_any=True), LOST, ev.ServicesGone()):
+        rig.step(event)
+    assert rig.parts.guardian.is_off
+    assert rig.node.hello().payload == "unconfirmed"
+    assert not rig.node.awaits_service_stop
+    rig.step(ev.PendingStopsChanged(has_any=False))
+    assert rig.node.hello().payload == ""
