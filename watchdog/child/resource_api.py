@@ -27,6 +27,8 @@ RUNNER_HUNG: Final = "hung"
 STOP_UNCONFIRMED: Final = "unconfirmed"
 """The words that a node process sends in place of an absent service runner's payload: the runner is
 not worth waiting for, and nothing has confirmed that the services have stopped."""
+STRAY_FOUND: Final = "stray"
+"""Precedes STOP_UNCONFIRMED if the runner had found an instance that no lease covers."""
 VIEW_EVENT: Final = "council"
 PEER_KEYS: Final = ("node", "weight", "note")
 HANDOVER_KEYS: Final = ("needed", "heir", "done", "successor", "failure")

@@ -42,6 +42,9 @@ class ServiceKernel(Kernel):
     def epoch_of(self, _: str) -> int:
         return self.held_epoch
 
+    def has_stray(self) -> bool:
+        return False
+
     def owed(self) -> list[str]:
         return []
 

@@ -281,3 +281,18 @@ def test_a_promotable_server_that_is_replaced_at_once_has_failed(bench: Bench) -
             await died.wait()
 
     asyncio.run(work())
+
+
+def test_a_failed_probe_counts_as_a_stray_instance_until_the_stop(bench: Bench) -> None:
+    marker = Path(bench.groups.root, "stray", "_app")
+    bench.agent(absent=1)
+    assert bench.run(AgentJob("monitor")) == ["failed"]
+    assert marker.exists()
+    assert bench.run(LATE_STOP) == ["stopped"]
+    assert not marker.exists()
+
+
+def test_an_instance_whose_lease_expires_during_a_monitor_is_not_stray(bench: Bench) -> None:
+    put_script(bench.file, f"rmdir {bench.groups.hold('app', 1)}\n")
+    assert bench.run(AgentJob("monitor")) == ["running"]
+    assert not Path(bench.groups.root, "stray", "_app").exists()

@@ -13,7 +13,7 @@ No timer is needed, because a leader makes a complete step at least once a secon
 
 from typing import Final
 
-from watchdog.child.resource_api import RUNNER_HUNG, STOP_UNCONFIRMED
+from watchdog.child.resource_api import RUNNER_HUNG, STOP_UNCONFIRMED, STRAY_FOUND
 from watchdog.conditions.codes import Code
 from watchdog.core.components import NodeComponents
 from watchdog.core.election.leadership import Leadership, LeadershipPhase
@@ -39,7 +39,7 @@ class HungRunner:
         """It outlasts the tenure, whose end makes a working runner report again."""
         self._are_services_gone = False
         """The cgroup tree has shown a complete stop since the last tenure."""
-        self._has_pending_stops = False
+        self._has_pending_stops = self._has_stray = False
 
     def reported(self, event: PreparationReported) -> None:
         if event.manager == self._parts.ctx.settings.runner:
@@ -49,7 +49,7 @@ class HungRunner:
         if isinstance(event, ServicesGone):
             self._are_services_gone = self._parts.leadership is None
         else:
-            self._has_pending_stops = event.has_any
+            self._has_pending_stops, self._has_stray = event.has_any, event.has_stray
 
     @property
     def may_services_run(self) -> bool:
@@ -97,7 +97,7 @@ class HungRunner:
         self._are_services_gone &= parts.leadership is None
         words = [RUNNER_HUNG] if self._is_hung else []
         if (self._is_hung or self._is_lost) and self.may_services_run:
-            words.append(STOP_UNCONFIRMED)
+            words += [STRAY_FOUND, STOP_UNCONFIRMED] if self._has_stray else [STOP_UNCONFIRMED]
         parts.resources.replace_payloads({runner: " ".join(words)} if runner and words else {})
 
     @property

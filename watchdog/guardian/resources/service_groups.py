@@ -13,7 +13,7 @@ reapers/NAME     subreapers: the ancestors of all processes that the service's a
 leased/NAME      their descendants are killed, in whatever cgroup they are
 also/NAME/PATH   the cgroup PATH is killed as well: a systemd unit, or a promoted service
 owed/NAME        killing is not enough: teardown also waits for the agent's stop
-stray/NAME       a probe has found the service active without a lease, and it has not stopped yet
+stray/NAME       a probe has found the service active or failed without a lease; a stop is due
 
 The *sentinel* is the process that releases VIPs and resources if the guardian fails. The *service
 runner* is the process that manages services and fencing.
@@ -250,6 +250,9 @@ class ServiceGroups:
     def mark_stray(self, name: str, *, is_stray: bool) -> None:
         """Keep a probe's finding for the node process, in case the runner dies. Raises OSError."""
         (make if is_stray else remove)(f"{self.root}/stray/{_entry(name)}")
+
+    def has_stray(self) -> bool:
+        return bool(_below(f"{self.root}/stray"))
 
     def release(self, name: str) -> None:
         """Remove the cgroups and markers of a service that is no longer active on this node."""

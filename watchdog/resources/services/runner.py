@@ -229,6 +229,7 @@ class ServiceRunner:
             self._ranks.restore(self._stored),
             has_fence=node.fence is not None,
             has_database=node.postgresql is not None,
+            has_stray=groups.has_stray(),
         )
         self._addresses = {one.name: one.address for one in node.members if not one.is_witness}
         self._context = AgentContext(node.name, self._addresses, f"/run/{groups.name}")

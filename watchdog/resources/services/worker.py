@@ -243,10 +243,8 @@ class ServiceWorker:
         try:
             if job.suspicion is not None:
                 return await self._examine(job.suspicion, is_up=is_up)
-            if job.verb == "monitor" and job.is_stray_probe:
-                return self._note_stray(await self._probe_for_stray())
             if job.verb == "monitor":
-                return self._note_stray(await self._probe(job.monitor if is_up else None))
+                return await self._probe_and_mark(job, is_up=is_up)
             if job.verb == "follow":
                 result = await self.agent.follow(job.leader)
                 self.tracker.verify()
@@ -435,13 +433,21 @@ class ServiceWorker:
                 return result.state, f"monitor reports {result.state}: {result.text}"
         return "stopped", ""
 
-    def _note_stray(self, outcome: Outcome) -> Outcome:
-        """Record whether a probe has found the service active without a lease."""
-        plan, groups, (state, _) = self._plan, self._groups, outcome
-        if plan.where != "everywhere" and state != "failed":
-            is_active = state == ("promoted" if plan.where == "promoted" else "running")
-            groups.mark_stray(plan.name, is_stray=is_active and not groups.epoch_of(plan.name))
-        return outcome
+    async def _probe_and_mark(self, job: AgentJob, *, is_up: bool) -> Outcome:
+        """Run a monitor job, and record whether the service may be active without a lease.
+
+        A failure leaves that open, unless the role was already known (`is_up`).
+        """
+        plan, groups = self._plan, self._groups
+        needs_mark = plan.where != "everywhere" and not groups.epoch_of(plan.name)
+        if job.is_stray_probe:
+            state, why = await self._probe_for_stray()
+        else:
+            state, why = await self._probe(job.monitor if is_up else None)
+        if needs_mark and not (is_up and state == "failed"):
+            active = "promoted" if plan.where == "promoted" else "running"
+            groups.mark_stray(plan.name, is_stray=state in (active, "failed"))
+        return state, why
 
     def _has_leftover(self) -> bool:
         return bool(self.agent.unit_status.state and self.agent.family.leftover)

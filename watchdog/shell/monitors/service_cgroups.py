@@ -22,7 +22,7 @@ class ServiceCgroups:
         mountinfo = os.fsdecode(procfs.read_all("/proc/self/mountinfo"))
         mount = mount or procfs.find_cgroup_mount(mountinfo) or USUAL_MOUNT
         self._root: Path | None = None
-        self._had_pending_stops = False
+        self._pending = PendingStopsChanged(has_any=False)
         with contextlib.suppress(OSError):  # read now, because the disk may hang later
             status = Path(data_dir).stat()
             tag = sha256(f"{status.st_dev}:{status.st_ino}".encode()).hex()[:12]
@@ -31,24 +31,21 @@ class ServiceCgroups:
     def poll(self, *, is_stop_awaited: bool) -> list[Event]:
         """Return what the election must learn about the tree."""
         events: list[Event] = []
-        if (has_any := self._has_pending_stops()) != self._had_pending_stops:
-            self._had_pending_stops = has_any
-            events.append(PendingStopsChanged(has_any))
+        has_stray = self._may_have("stray")
+        pending = PendingStopsChanged(has_stray or self._may_have("owed"), has_stray)
+        if pending != self._pending:
+            self._pending = pending
+            events.append(pending)
         if is_stop_awaited and self._are_stopped():
             events.append(ServicesGone())
         return events
 
-    def _has_pending_stops(self) -> bool:
-        """Return True if a stop is owed, a stray instance was found, or that is unknown."""
-        for kind in ("owed", "stray"):
-            try:
-                if self._root is None or _children(self._root / kind):
-                    return True
-            except FileNotFoundError:
-                continue
-            except OSError:
-                return True
-        return False
+    def _may_have(self, kind: str) -> bool:
+        """Return True if a service has a marker of this kind, or that is unknown."""
+        try:
+            return self._root is None or bool(_children(self._root / kind))
+        except OSError as error:
+            return not isinstance(error, FileNotFoundError)
 
     def _are_stopped(self) -> bool:
         """Return True if no service runs, may start or owes a stop; False if that is unknown."""

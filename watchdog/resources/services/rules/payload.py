@@ -11,7 +11,13 @@ from collections.abc import Collection, Iterable, Mapping
 from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
-from watchdog.child.resource_api import RUNNER_HUNG, STOP_UNCONFIRMED, ClusterView, PeerFence
+from watchdog.child.resource_api import (
+    RUNNER_HUNG,
+    STOP_UNCONFIRMED,
+    STRAY_FOUND,
+    ClusterView,
+    PeerFence,
+)
 from watchdog.core.maintenance import FOREVER_MS, RESTART, STOP
 from watchdog.core.messages import MaintenanceEntry
 from watchdog.quorum import Weights
@@ -298,6 +304,8 @@ class RunnerPeer(NamedTuple):
     """The peer's node process has already waited for its runner in vain."""
     is_stop_unconfirmed: bool = False
     """The peer has no working runner, and its services may still be active."""
+    has_stray: bool = False
+    """The unconfirmed stop is that of a stray instance, which may have started after a fence."""
 
 
 class ElectionState(NamedTuple):
@@ -373,6 +381,7 @@ def election_state_of(me: str, view: ClusterView) -> ElectionState:
             peer.node in view.called_dead,
             peer.payload.startswith(RUNNER_HUNG),
             peer.payload.endswith(STOP_UNCONFIRMED),
+            STRAY_FOUND in peer.payload.split(maxsplit=2)[:2],
         )
         for peer in view.others
     )

@@ -150,6 +150,7 @@ class ServicePlanner:
         *,
         has_fence: bool,
         has_database: bool = False,
+        has_stray: bool = False,
     ) -> None:
         self._has_database = has_database
         self._stopping_since_ms: int | None = None
@@ -166,6 +167,7 @@ class ServicePlanner:
         self.promotion = promotion.restored(me, stored)
         self.catch_up = CatchUp(has_database=has_database)
         self.fencing.has_leftovers = any(x.epoch or x.state == "failed" for x in services)
+        self.fencing.has_leftovers &= not has_stray  # it may have started after the last fence
         self.election = ElectionState()
         self.now = 0
         self.blocker: Blocker | None = None
@@ -670,7 +672,8 @@ class ServicePlanner:
         """Return why the service may still be active on a peer; None if all have answered."""
         name = service.plan.name
         for peer in self.election.peers:
-            if peer.is_stop_unconfirmed and not self.fencing.is_fenced(peer.name, self.election):
+            is_cut_off = self.fencing.is_fenced(peer.name, self.election) and not peer.has_stray
+            if peer.is_stop_unconfirmed and not is_cut_off:
                 return Blocker(Cause.PEER_UNCONFIRMED, name, peer.name)
             if peer.name in self._silent_ms and not (peer.name in silent or peer.is_witness):
                 return Blocker(Cause.PEER_SILENT, name, peer.name)

@@ -48,13 +48,15 @@ def test_an_owed_stop_outlasts_the_kill(groups):
 
 
 @pytest.mark.parametrize(
-    "mark", [lambda x: x.owe("db"), lambda x: x.mark_stray("db", is_stray=True)]
+    ("mark", "has_stray"),
+    [(lambda x: x.owe("db"), False), (lambda x: x.mark_stray("db", is_stray=True), True)],
 )
-def test_a_pending_stop_is_reported_once_and_lasts_until_the_release(groups, mark):
+def test_a_pending_stop_is_reported_once_and_lasts_until_the_release(groups, mark, has_stray):
     tree = ServiceCgroups(groups.mount, groups.mount)
     assert tree.poll(is_stop_awaited=False) == []
     mark(groups)
-    assert tree.poll(is_stop_awaited=False) == [PendingStopsChanged(has_any=True)]
+    assert tree.poll(is_stop_awaited=False) == [PendingStopsChanged(True, has_stray)]
+    assert groups.has_stray() == has_stray
     groups.kill_exclusive()
     assert tree.poll(is_stop_awaited=False) == []
     groups.release("db")
@@ -64,4 +66,4 @@ def test_a_pending_stop_is_reported_once_and_lasts_until_the_release(groups, mar
 def test_an_unreadable_tree_may_have_a_pending_stop(groups):
     Path(groups.root).touch()
     found = ServiceCgroups(groups.mount, groups.mount).poll(is_stop_awaited=True)
-    assert found == [PendingStopsChanged(has_any=True)]
+    assert found == [PendingStopsChanged(has_any=True, has_stray=True)]

@@ -130,3 +130,9 @@ def test_a_stop_that_becomes_due_after_the_off_outlasts_the_runner():
     assert not rig.node.awaits_service_stop
     rig.step(ev.PendingStopsChanged(has_any=False))
     assert rig.node.hello().payload == ""
+
+
+def test_the_peers_learn_that_an_unconfirmed_stop_is_that_of_a_stray_instance():
+    rig = Rig(settings(has_services=True))
+    rig.step(ev.PendingStopsChanged(has_any=True, has_stray=True))
+    assert rig.node.hello().payload == "stray unconfirmed"

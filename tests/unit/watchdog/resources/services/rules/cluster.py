@@ -61,6 +61,7 @@ class Cluster:
         self.ineligible: set[str] = set()
         self.without_coordinator: set[str] = set()
         self.hung: set[str] = set()
+        self.with_stray: set[str] = set()
         self.stuck: set[str] = set()
         self.silent: set[str] = set()
         self.witnesses: set[str] = set()
@@ -213,6 +214,7 @@ class Cluster:
                 is_witness=other in self.witnesses,
                 is_hung=other in self.hung,
                 is_stop_unconfirmed=other in self.silent & self.stuck,
+                has_stray=other in self.with_stray,
             )
             for other in NAMES
             if other != name and other not in self.away

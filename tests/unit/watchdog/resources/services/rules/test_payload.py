@@ -8,6 +8,7 @@ from random import Random
 import pytest
 
 from ipc.requests import NOTE_MAX
+from watchdog.child.resource_api import ClusterView, PeerView
 from watchdog.resources.services.rules.operator_commands import BY_SIZE_MAX, REASON_SIZE_MAX
 from watchdog.resources.services.rules.payload import (
     DataRank,
@@ -18,6 +19,7 @@ from watchdog.resources.services.rules.payload import (
     ServicesPayload,
     StorageHolder,
     cut,
+    election_state_of,
     read,
 )
 from watchdog.system.slot_format import RECORD_SIZE_MAX
@@ -81,3 +83,12 @@ def test_a_row_may_lack_the_score(more, score) -> None:
 def test_the_side_of_a_former_primary_survives_encoding() -> None:
     stored = ServicesPayload(ranks={"a": DataRank(5, side=7), "b": DataRank(5, was_held=True)})
     assert read(stored.text) == stored
+
+
+@pytest.mark.parametrize("hung", [[], ["hung"]])
+@pytest.mark.parametrize("stray", [[], ["stray"]])
+def test_the_words_that_replace_a_payload_are_decoded(hung, stray) -> None:
+    sender = PeerView("b", 1, " ".join([*hung, *stray, "unconfirmed"]))
+    (peer,) = election_state_of("a", ClusterView(others=(sender,))).peers
+    assert peer.is_stop_unconfirmed
+    assert (peer.is_hung, peer.has_stray) == (bool(hung), bool(stray))

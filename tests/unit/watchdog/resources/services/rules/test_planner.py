@@ -8,10 +8,12 @@ from random import Random
 import pytest
 
 from tests.unit.watchdog.resources.services.rules.cluster import NAMES, Cluster, running, service
+from watchdog.resources.services.rules import phases
 from watchdog.resources.services.rules.blockers import Cause
-from watchdog.resources.services.rules.planner import SILENT_MS
+from watchdog.resources.services.rules.planner import SILENT_MS, ServicePlanner
 from watchdog.resources.services.rules.state import (
     RETRY_MS,
+    ServiceState,
 )
 
 BAN_MS = 600_000
@@ -219,6 +221,36 @@ def test_the_services_of_a_hung_runner_move_only_after_their_stop_or_a_fence(has
     else:
         cluster.stuck.clear()
     assert cluster.settle() == ["b start data", "b start app"]
+
+
+def rejoined_after_a_fence() -> Cluster:
+    cluster = running(has_fence=True)
+    cluster.away = {"a"}
+    cluster.elect("b")
+    cluster.settle()
+    cluster.real["a", "data"] = cluster.real["a", "app"] = "stopped"
+    cluster.nodes["b"].fencing.ended("", cluster.now)
+    cluster.away = set()
+    cluster.settle()
+    return cluster
+
+
+def test_an_earlier_fence_does_not_cover_the_stray_instance_of_a_dead_runner() -> None:
+    cluster = rejoined_after_a_fence()
+    cluster.silent, cluster.stuck, cluster.with_stray = {"a"}, {"a"}, {"a"}
+    cluster.elect("c")
+    assert cluster.settle() + cluster.settle(SILENT_MS) == ["b stop app", "b stop data"]
+    cluster.away = {"a"}
+    assert cluster.settle() == ["c start data", "c start app"]
+
+
+@pytest.mark.parametrize("has_stray", [False, True])
+def test_a_new_runner_does_not_report_a_stray_instance_as_fenced(has_stray) -> None:
+    cluster = rejoined_after_a_fence()
+    owed = [ServiceState(plan, phase=phases.Failed()) for plan in cluster.services]
+    address, stored = cluster.election.servers["a"], cluster.payloads["a"]
+    planner = ServicePlanner("a", address, owed, stored, has_fence=True, has_stray=has_stray)
+    assert planner.fencing.is_cut_off != has_stray
 
 
 def test_powering_a_node_off_ends_the_wait_for_its_unconfirmed_stop() -> None:
