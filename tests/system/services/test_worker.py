@@ -296,3 +296,18 @@ def test_an_instance_whose_lease_expires_during_a_monitor_is_not_stray(bench: Be
     put_script(bench.file, f"rmdir {bench.groups.hold('app', 1)}\n")
     assert bench.run(AgentJob("monitor")) == ["running"]
     assert not Path(bench.groups.root, "stray", "_app").exists()
+
+
+@pytest.mark.parametrize("earlier", [(), (START,), (START, STOP)])
+def test_a_failed_stop_is_stray_unless_it_ends_a_lease(bench: Bench, earlier: tuple) -> None:
+    """A fence excuses only the stop of what ran under a lease."""
+    may_stop = "[ ! -e once ] && touch once" if STOP in earlier else "false"
+    bench.agent(stop=f"{may_stop} || {{ touch up; exit 1; }}")
+    assert bench.run(*earlier, LATE_STOP)[-1] == "stop_failed"
+    assert bench.groups.has_stray() == (earlier != (START,))
+
+
+def test_a_stray_instance_is_remembered_after_the_daemon_has_stopped(bench: Bench) -> None:
+    bench.groups.mark_stray("app", is_stray=True)
+    bench.groups.tidy()
+    assert bench.groups.has_stray()

@@ -13,7 +13,7 @@ reapers/NAME     subreapers: the ancestors of all processes that the service's a
 leased/NAME      their descendants are killed, in whatever cgroup they are
 also/NAME/PATH   the cgroup PATH is killed as well: a systemd unit, or a promoted service
 owed/NAME        killing is not enough: teardown also waits for the agent's stop
-stray/NAME       a probe has found the service active or failed without a lease; a stop is due
+stray/NAME       the service may be active, although it was not started under a lease
 
 The *sentinel* is the process that releases VIPs and resources if the guardian fails. The *service
 runner* is the process that manages services and fencing.
@@ -151,7 +151,7 @@ class ServiceGroups:
         """Remove the tree when the guardian exits, briefly waiting for its last processes."""
         for _ in range(REMOVALS_MAX):
             is_left = self.kill_exclusive()
-            if self.owed():
+            if self.owed() or self.has_stray():
                 return
             if not is_left:
                 remove(self.root)
@@ -248,7 +248,7 @@ class ServiceGroups:
         remove(f"{self.root}/owed/{_entry(name)}")
 
     def mark_stray(self, name: str, *, is_stray: bool) -> None:
-        """Keep a probe's finding for the node process, in case the runner dies. Raises OSError."""
+        """Keep this finding for the node process, in case the runner dies. Raises OSError."""
         (make if is_stray else remove)(f"{self.root}/stray/{_entry(name)}")
 
     def has_stray(self) -> bool:

@@ -221,6 +221,8 @@ class ProcessTracker:
         self._members: list[ShownUnit] = []
         """The related systemd units of the service that had processes at the last monitor."""
         self._is_demoted = False
+        self._was_leased = groups.epoch_of(self._plan.name) > 0 or self._plan.name in groups.owed()
+        """The service has been under a lease since it was last stopped or demoted."""
         self._watching: asyncio.Task[None] | None = None
 
     @property
@@ -241,7 +243,7 @@ class ProcessTracker:
         """Begin to watch a service whose start, promotion or demotion has been confirmed."""
         self._is_demoted = is_demoted
         if is_demoted:
-            self._groups.release(self._plan.name)
+            self._release()
         await self.find_main_process()
         await self.bind_units()
         self._had_processes = self.has_processes()
@@ -251,8 +253,18 @@ class ProcessTracker:
         if self.verify() and not self._plan.shared_storage:
             self._groups.waive(self._plan.name)
 
-    def on_stopped(self) -> None:
+    def _release(self) -> None:
         self._groups.release(self._plan.name)
+        self._was_leased = False
+
+    def on_stop_failed(self) -> None:
+        """Record that an exclusive service may still be active. Raises OSError."""
+        if not self._was_leased:  # so no fence covers it
+            self._groups.mark_stray(self._plan.name, is_stray=True)
+        self._groups.owe(self._plan.name)
+
+    def on_stopped(self) -> None:
+        self._release()
         self._finder.forget_suspects()
         self._agent.monitor_also([])
         self._start_cgroup = self.uncontained = ""
@@ -319,6 +331,7 @@ class ProcessTracker:
             await self.bind_units(is_starting=True)
         if plan.where == "promoted":
             groups.link(plan.name, groups.kept(plan.name))
+        self._was_leased = True
         groups.owe(plan.name)  # require the agent's stop until a kill is known to suffice
         return groups.hold(plan.name, epoch)
 

@@ -555,7 +555,7 @@ class ServiceWorker:
             self._start_failed_harmlessly = False
             return "stopped", ""
         if plan.where != "everywhere":
-            groups.owe(plan.name)
+            self.tracker.on_stop_failed()
         reported = found.text if found.is_hard else found.state
         left = f"monitor reports {reported}" if is_empty else "processes remain"
         return "stop_failed", f"after SIGKILL, {left}; stop: {stop.text}"
