@@ -45,6 +45,9 @@ class ServiceKernel(Kernel):
     def has_stray(self) -> bool:
         return False
 
+    def forget_strays(self, known: object) -> None:
+        pass
+
     def owed(self) -> list[str]:
         return []
 

@@ -311,3 +311,15 @@ def test_a_stray_instance_is_remembered_after_the_daemon_has_stopped(bench: Benc
     bench.groups.mark_stray("app", is_stray=True)
     bench.groups.tidy()
     assert bench.groups.has_stray()
+    bench.groups.forget_strays(known={"app"})
+    assert bench.groups.has_stray()
+    bench.groups.forget_strays(known={"renamed"})
+    assert not bench.groups.has_stray()
+
+
+def test_an_instance_that_survives_the_end_of_its_lease_is_not_stray(bench: Bench) -> None:
+    bench.agent()
+    assert bench.run(START, shared_storage=True) == ["running"]
+    bench.groups.kill_exclusive()
+    assert bench.run(AgentJob("monitor"), shared_storage=True) == ["running"]
+    assert not bench.groups.has_stray()

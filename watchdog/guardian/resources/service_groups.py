@@ -21,7 +21,7 @@ runner* is the process that manages services and fencing.
 
 import contextlib
 import os
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import Final
 
 from watchdog.guardian import scheduling
@@ -253,6 +253,12 @@ class ServiceGroups:
 
     def has_stray(self) -> bool:
         return bool(_below(f"{self.root}/stray"))
+
+    def forget_strays(self, known: Collection[str]) -> None:
+        """Remove the markers of services that are no longer managed; no stop would clear them."""
+        for path in _below(f"{self.root}/stray"):
+            if os.path.basename(path) not in map(_entry, known):
+                remove(path)
 
     def release(self, name: str) -> None:
         """Remove the cgroups and markers of a service that is no longer active on this node."""

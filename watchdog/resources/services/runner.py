@@ -221,6 +221,7 @@ class ServiceRunner:
         self._ranks = RankFile(f"/run/{groups.name}")
         self._definitions = DefinitionFile(f"/run/{groups.name}", node.data_dir)
         services = self._recover_services()
+        groups.forget_strays(known={service.plan.name for service in services})
         address = next(one.address for one in node.members if one.name == node.name)
         self._planner = ServicePlanner(
             node.name,
@@ -229,7 +230,6 @@ class ServiceRunner:
             self._ranks.restore(self._stored),
             has_fence=node.fence is not None,
             has_database=node.postgresql is not None,
-            has_stray=groups.has_stray(),
         )
         self._addresses = {one.name: one.address for one in node.members if not one.is_witness}
         self._context = AgentContext(node.name, self._addresses, f"/run/{groups.name}")
@@ -452,6 +452,7 @@ class ServiceRunner:
                 planner.apply(name, events.OutputCounted(size, planner.now))
         self._ocf.step()
         self._administration.step()
+        planner.fencing.has_stray = self._groups.has_stray()
         planner.decide()
         self._ocf.watch_replication()
         # The ranks must be stored before an agent acts on them, in case this process then dies.

@@ -221,7 +221,7 @@ class ProcessTracker:
         self._members: list[ShownUnit] = []
         """The related systemd units of the service that had processes at the last monitor."""
         self._is_demoted = False
-        self._was_leased = groups.epoch_of(self._plan.name) > 0 or self._plan.name in groups.owed()
+        self.was_leased = groups.epoch_of(self._plan.name) > 0 or self._plan.name in groups.owed()
         """The service has been under a lease since it was last stopped or demoted."""
         self._watching: asyncio.Task[None] | None = None
 
@@ -255,11 +255,11 @@ class ProcessTracker:
 
     def _release(self) -> None:
         self._groups.release(self._plan.name)
-        self._was_leased = False
+        self.was_leased = False
 
     def on_stop_failed(self) -> None:
         """Record that an exclusive service may still be active. Raises OSError."""
-        if not self._was_leased:  # so no fence covers it
+        if not (self.was_leased or self._is_demoted):  # so no fence covers it
             self._groups.mark_stray(self._plan.name, is_stray=True)
         self._groups.owe(self._plan.name)
 
@@ -331,7 +331,7 @@ class ProcessTracker:
             await self.bind_units(is_starting=True)
         if plan.where == "promoted":
             groups.link(plan.name, groups.kept(plan.name))
-        self._was_leased = True
+        self.was_leased = True
         groups.owe(plan.name)  # require the agent's stop until a kill is known to suffice
         return groups.hold(plan.name, epoch)
 

@@ -439,7 +439,7 @@ class ServiceWorker:
         A failure leaves that open, unless the role was already known (`is_up`).
         """
         plan, groups = self._plan, self._groups
-        needs_mark = plan.where != "everywhere" and not groups.epoch_of(plan.name)
+        needs_mark = plan.where != "everywhere" and not self.tracker.was_leased
         if job.is_stray_probe:
             state, why = await self._probe_for_stray()
         else:

@@ -70,6 +70,8 @@ class Fencing:
         """True if this node is not the coordinator, and has no VIP or exclusive workload left."""
         self.has_leftovers = False
         """True from when this node gets the lease until it has stopped all exclusive workloads."""
+        self.has_stray = False
+        """True while this node has an instance that was not started under a lease."""
         self.waiting = ""
         """Why fencing does not allow the coordinator to start services yet; "" if it does."""
         self.failure = ""
@@ -128,9 +130,11 @@ class Fencing:
     def is_cut_off(self) -> bool:
         """True if this node was fenced before it had stopped its services.
 
-        Those services can no longer reach the shared storage, so other nodes may start them.
+        Those services can no longer reach the shared storage, so other nodes may start them. A
+        stray instance is not covered, because it may have started after the fence.
         """
-        return self.has_leftovers and self.holders.get(self._me, StorageHolder()).is_fenced
+        is_fenced = self.holders.get(self._me, StorageHolder()).is_fenced
+        return is_fenced and self.has_leftovers and not self.has_stray
 
     @property
     def has_storage_access(self) -> bool:

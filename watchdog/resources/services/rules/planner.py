@@ -150,7 +150,6 @@ class ServicePlanner:
         *,
         has_fence: bool,
         has_database: bool = False,
-        has_stray: bool = False,
     ) -> None:
         self._has_database = has_database
         self._stopping_since_ms: int | None = None
@@ -167,7 +166,6 @@ class ServicePlanner:
         self.promotion = promotion.restored(me, stored)
         self.catch_up = CatchUp(has_database=has_database)
         self.fencing.has_leftovers = any(x.epoch or x.state == "failed" for x in services)
-        self.fencing.has_leftovers &= not has_stray  # it may have started after the last fence
         self.election = ElectionState()
         self.now = 0
         self.blocker: Blocker | None = None

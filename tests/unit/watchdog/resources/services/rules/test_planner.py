@@ -249,7 +249,8 @@ def test_a_new_runner_does_not_report_a_stray_instance_as_fenced(has_stray) -> N
     cluster = rejoined_after_a_fence()
     owed = [ServiceState(plan, phase=phases.Failed()) for plan in cluster.services]
     address, stored = cluster.election.servers["a"], cluster.payloads["a"]
-    planner = ServicePlanner("a", address, owed, stored, has_fence=True, has_stray=has_stray)
+    planner = ServicePlanner("a", address, owed, stored, has_fence=True)
+    planner.fencing.has_stray = has_stray
     assert planner.fencing.is_cut_off != has_stray
 
 
