@@ -1,5 +1,6 @@
 """quorumdog with PostgreSQL. The client connects to the VIP."""
 
+import re
 import secrets
 from collections.abc import Sequence
 from typing import Final
@@ -24,7 +25,7 @@ class Quorumdog:
     def __init__(
         self, site: DatabaseTestbed, timing: str, release: str = "", more: str = ""
     ) -> None:
-        self._site = site
+        self._site, self._release = site, release
         self._cluster = site.install(
             release, vips=(f"{VIP}/24",), timing=timing, tables=self.table + more
         )
@@ -71,5 +72,7 @@ class PreparedQuorumdog(Quorumdog):
             file = self._cluster.config(node)
             server = init.choose_server(str(self._site.data(node)))
             tables = init.postgresql_tables(server, NODES[0], secret, load(str(file)).config)
+            if self._release:  # 0.5.0 lacks this option, and no measured fault depends on it
+                tables = re.sub(r"(?m)^hang_timeout.*\n", "", tables)
             file.write_text(file.read_text(encoding="utf-8") + tables, encoding="utf-8")
             self._run(node, "postgresql", "prepare", "--yes", *["--standby"] * (node != NODES[0]))
