@@ -323,3 +323,13 @@ def test_an_instance_that_survives_the_end_of_its_lease_is_not_stray(bench: Benc
     bench.groups.kill_exclusive()
     assert bench.run(AgentJob("monitor"), shared_storage=True) == ["running"]
     assert not bench.groups.has_stray()
+
+
+def test_a_broken_monitor_does_not_rule_out_a_known_stray_instance(bench: Bench) -> None:
+    bench.groups.mark_stray("app", is_stray=True)
+    bench.agent(absent=1)
+    assert bench.run(AgentJob("monitor", is_stray_probe=True)) == ["stopped"]
+    assert bench.groups.has_stray()
+    bench.agent()
+    assert bench.run(AgentJob("monitor")) == ["stopped"]
+    assert not bench.groups.has_stray()

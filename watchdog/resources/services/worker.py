@@ -442,6 +442,7 @@ class ServiceWorker:
         needs_mark = plan.where != "everywhere" and not self.tracker.was_leased
         if job.is_stray_probe:
             state, why = await self._probe_for_stray()
+            needs_mark &= state != "stopped"  # a broken monitor gives that result, too
         else:
             state, why = await self._probe(job.monitor if is_up else None)
         if needs_mark and not (is_up and state == "failed"):
