@@ -136,6 +136,9 @@ class SimulatedSession:
             case controller.CONFIRMED:
                 ends = (one.confirmed for one in server.wal_senders().values())
                 return (text_of(max(ends, default=0)),)
+            case controller.IS_CHECKPOINT_CONFIRMED:
+                ends = (one.confirmed for one in server.wal_senders().values())
+                return ("t" if max(ends, default=0) >= server.data.checkpoint[1] else "f",)
             case "CHECKPOINT":
                 server.checkpoint()
             case controller.TERMINATE_CONFLICTS:

@@ -745,6 +745,23 @@ def outdated_standby_takes_over_from_a_hung_primary(world, alpha, beta):
     world.wait_until(EXPECTATION, lambda: beta.accepts_writes, 10 * SECOND)
 
 
+@scenario("2w", falls_back=True)
+def operator_moves_away_from_a_primary_behind_a_firewall(world, alpha, beta):
+    """The standby of an idle primary seems to have caught up."""
+    alpha.has_clients, running = False, alpha.instance
+    world.advance(SECOND)
+    beta.is_cut_off = True
+    alpha.machine.command(Command.SWITCHOVER, beta.name)
+    world.advance(8 * SECOND)
+    if alpha.instance is not running or not alpha.accepts_writes:
+        raise Violation(EXPECTATION, "alpha was shut down for a standby that cannot reach it")
+    alpha.machine.stop_service()
+    world.wait_until(EXPECTATION, lambda: alpha.machine.guardian is None, 2 * FAILOVER_NS)
+    world.advance(3 * SECOND)
+    beta.machine.keeper.accept_loss()
+    _expect_primary(world, beta)
+
+
 @scenario("2w", standby_count=0)
 def disk_hangs_during_a_switchover(world, alpha, beta):
     alpha.is_disk_hung = True

@@ -170,6 +170,12 @@ SELECT string_agg(pid::text, ' ')
 FROM pg_replication_slots JOIN pg_stat_replication ON pid = active_pid WHERE slot_type = 'logical'
 """
 SENDERS: Final = "SELECT string_agg(pid::text, ' ') FROM pg_stat_replication"
+IS_CHECKPOINT_CONFIRMED: Final = """
+SELECT EXISTS (SELECT FROM pg_stat_replication
+               WHERE flush_lsn > (SELECT checkpoint_lsn FROM pg_control_checkpoint()))
+"""
+CONFIRM_S: Final = 5.0
+"""How long a switchover waits for that. On a slow disk, it is raised to STALL_SYNCS syncs."""
 LOGICAL_S: Final = 1.0
 """How long logical replication may hold up the shutdown checkpoint, which waits for its clients."""
 LOOKUP_S: Final = 1.0
@@ -192,6 +198,7 @@ remaining children after 5 s."""
 
 WANTED_POLL_S: Final = 0.02
 Result = TypeVar("Result")
+SessionCheck = Callable[[PgSession], Awaitable[None]]
 
 
 class _Senders(NamedTuple):
@@ -211,9 +218,12 @@ async def shut_down(
     drain_s: float | None,
     on_progress: Callable[[str], None],
     is_wanted: Callable[[], bool],
+    *,
+    after_checkpoint: SessionCheck | None = None,
 ) -> ControlData:
     """Shut the primary down and return its final control data.
 
+    `after_checkpoint` can prevent that by raising, while clients are still served.
     Raises OSError, ValueError, PgRefusedError, PgProtocolError.
     """
     files.control_of(data)  # fail on an unreadable pg_control before stopping anything
@@ -221,7 +231,7 @@ async def shut_down(
     if running is not None:
         senders = _Senders()
         if not running.is_stopping and drain_s is not None:
-            preparing = _prepare(running, data, user, drain_s, on_progress)
+            preparing = _prepare(running, data, user, drain_s, on_progress, after_checkpoint)
             senders = await while_wanted(preparing, is_wanted)
         elif not running.is_stopping:
             senders = await while_wanted(_logical_senders(running, user), is_wanted)
@@ -233,7 +243,12 @@ async def shut_down(
 
 
 async def _prepare(
-    server: Postmaster, data: Path, user: str, drain_s: float, on_progress: Callable[[str], None]
+    server: Postmaster,
+    data: Path,
+    user: str,
+    drain_s: float,
+    on_progress: Callable[[str], None],
+    after_checkpoint: SessionCheck | None = None,
 ) -> _Senders:
     """Do what need not interrupt clients: checkpoint, test the archiver, await open writes."""
     try:
@@ -245,6 +260,8 @@ async def _prepare(
         await session.ask("CHECKPOINT")
         loop = asyncio.get_running_loop()
         checkpointed_at = loop.time()
+        if after_checkpoint is not None:
+            await after_checkpoint(session)
         call = await archiver.hung_call(session, data, LINGER_S, on_progress)
         on_progress("it waits for open write transactions")
         await _drain(session, drain_s)
@@ -391,6 +408,7 @@ class ServerController:
         self.is_list_unproven = False
         self.begins_in_fallback = False
         self.defers_checkpoint = False
+        self.must_step_down = False
         self.checkpointer_us: int | None = None
         self._progress = ""
         self._confirmed_epoch = 0
@@ -431,7 +449,14 @@ class ServerController:
             case actions.ShutDown(_, drain_ms):
                 drain_s = None if drain_ms is None else drain_ms / 1000
                 try:
-                    await shut_down(self._data, self._user, drain_s, self._set_progress, is_wanted)
+                    await shut_down(
+                        self._data,
+                        self._user,
+                        drain_s,
+                        self._set_progress,
+                        is_wanted,
+                        after_checkpoint=self._require_replication,
+                    )
                 finally:
                     self._progress = ""
             case actions.StopServer():
@@ -477,6 +502,20 @@ class ServerController:
             _, written = await session.ask(TEST_COMMIT)
             (confirmed,) = await session.ask(CONFIRMED)
             return position_of(confirmed or "0/0") < position_of(written or "")
+
+    async def _require_replication(self, session: PgSession) -> None:
+        """Raise OSError unless a standby confirms the last checkpoint, or the node must step down.
+
+        A standby that is cut off from an idle primary seems to have caught up. The switchover would
+        fail after the shutdown, and the primary would resume on a timeline that no standby has.
+        """
+        self._set_progress("it waits for a standby to confirm the checkpoint")
+        loop = asyncio.get_running_loop()
+        start = loop.time()
+        while not self.must_step_down and await session.ask(IS_CHECKPOINT_CONFIRMED) != ("t",):
+            if loop.time() - start > max(CONFIRM_S, STALL_SYNCS * self.sync_s):
+                raise OSError("no standby confirms new WAL of this node")
+            await asyncio.sleep(POLL_S)
 
     async def _start_primary(self, epoch: int, has_lead: Callable[[], bool]) -> None:
         """Epoch 0 is the first start, which precedes every lease."""

@@ -144,6 +144,8 @@ class Controller(Protocol):
     """A promotion need not wait for that effect."""
     defers_checkpoint: bool
     """A fallback follows the promotion, and must not wait for its checkpoint."""
+    must_step_down: bool
+    """A shutdown goes ahead even if no standby would receive its WAL."""
     checkpointer_us: int | None
     """See `start_window.known_checkpointer_us`."""
 
@@ -715,6 +717,7 @@ class Keeper:
             self._controller.begins_in_fallback = list_effect.begins_in_fallback(self.machine.view)
             falls_back = pair_primary.falls_back_after_promotion(self.machine.view)
             self._controller.defers_checkpoint = falls_back
+            self._controller.must_step_down = self.machine.view.cluster.must
             self._controller.checkpointer_us = start_window.known_checkpointer_us(self.machine.view)
         if schedule.due_list_test(self.machine) is not None:
             self._may_test_list.set()
