@@ -7,7 +7,10 @@ from watchdog.conditions.model import OWN_MESSAGE, Condition, Impact, Trait
 
 TITLE: Final = "PostgreSQL failover"
 SAMPLES: Final = {"detail": "Permission denied", "peers": ("a", "c")}
-
+LEAVE_ISOLATED: Final = (
+    "if no standby can reach the primary, stop quorumdog on {node} to move away (can lose commits)"
+)
+"""No switchover can succeed then, but after the stop the primary counts as lost."""
 
 KEEPER_DOWN: Final = Condition(
     Code.KEEPER_DOWN,

@@ -7,6 +7,8 @@ from watchdog.conditions.alarms import AlarmName
 from watchdog.conditions.catalog import CONDITIONS, has_trait
 from watchdog.conditions.codes import Code
 from watchdog.conditions.model import Trait
+from watchdog.conditions.postgresql_codes import PostgresqlCode
+from watchdog.conditions.postgresql_failover import LEAVE_ISOLATED
 from watchdog.providers.protocol import State
 from watchdog.status import health, services
 from watchdog.status.reasons import ReasonCode
@@ -22,6 +24,14 @@ SETTLING_REASONS: Final = (
     ReasonCode.SERVICE_DATA,
 )
 STATE_CODES: Final = (Code.INELIGIBLE, Code.CANNOT_VOTE)
+CUT_OFF_CODES: Final = (
+    Code.NOT_FOLLOWING,
+    PostgresqlCode.NOT_STREAMING.prefixed,
+    PostgresqlCode.STANDBY_INCOMPLETE.prefixed,
+    PostgresqlCode.LAG_EXCEEDED.prefixed,
+    PostgresqlCode.ORDER_FAILED.prefixed,
+)
+"""The problems of a standby that cannot reach its primary. `--force` cannot supply the WAL."""
 
 
 class SwitchoverError(Exception):
@@ -49,6 +59,8 @@ def choose(body: StatusReply, wanted: str | None, able: Collection[str], *, forc
         raise SwitchoverError(f"{best} is not eligible", "see `quorumdog status`")
     can_force = best in able and all(one["code"] != Code.CALLED_DEAD for one in found)
     remedies = (found[0]["remedy"], "--force switches over anyway" if can_force else "")
+    if any(one["code"] in CUT_OFF_CODES for one in found):
+        remedies = (found[0]["remedy"], LEAVE_ISOLATED.format(node=leader))
     raise SwitchoverError(found[0]["text"], "; ".join(filter(None, remedies)))
 
 
@@ -115,7 +127,10 @@ class Progress:
             what = f"no other node could take over, and {now} was elected again"
             raise SwitchoverError(what, "`quorumdog status` shows the state of the nodes")
         if elapsed_s >= SETTLED_S and (why := handover_failure(body, before)):
-            raise SwitchoverError(why, "fix the cause, then try again")
+            advice = "fix the cause, then try again"
+            if any(row["postgresql"] for row in body["nodes"]):
+                advice += f"; {LEAVE_ISOLATED.format(node=before)}"
+            raise SwitchoverError(why, advice)
         timeout_s = WAIT_S + max(body["handover_timeout_s"], self._needed_s)
         if elapsed_s >= timeout_s:
             advice = "see `quorumdog status` and the log of the nodes for the reason"

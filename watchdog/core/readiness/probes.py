@@ -19,6 +19,7 @@ from watchdog.conditions import network as conditions
 from watchdog.conditions.alarms import AlarmName
 from watchdog.conditions.codes import Code
 from watchdog.conditions.model import Problem
+from watchdog.conditions.postgresql_failover import LEAVE_ISOLATED
 from watchdog.core.readiness import coordinator_network, network
 from watchdog.core.readiness.evidence import Evidence
 from watchdog.core.status import CoreStatus
@@ -327,7 +328,9 @@ def problems(cluster: Evidence) -> Iterator[Problem]:
             }
             yield _network_problem(finding, listed, leader, interfaces)
         else:
-            yield _service_outage(finding, _services(names, listed), leader)
+            outage = _service_outage(finding, _services(names, listed), leader)
+            is_managed = finding.target == POSTGRESQL and cluster.workloads.promotes
+            yield _with_manual_failover(outage) if is_managed else outage
 
 
 def _certificates(published: Mapping[str, ProbeFact], leader: str) -> Iterator[Problem]:
@@ -445,6 +448,11 @@ def _service_outage(finding: Finding, service: str, leader: str) -> Problem:
             condition = conditions.SERVICE_UNREACHABLE
     observers, outcome = _listed(finding.observers), describe_outcome(finding.outcome)
     return condition.at(leader, service=service, outcome=outcome, observers=observers)
+
+
+def _with_manual_failover(outage: Problem) -> Problem:
+    leave = LEAVE_ISOLATED.format(node=outage.node)
+    return outage._replace(remedy=f"{outage.remedy}. A blocked port starts no failover: {leave}")
 
 
 def _note(finding: Finding, service: str) -> Problem:

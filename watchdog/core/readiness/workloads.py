@@ -7,6 +7,7 @@ from watchdog.conditions import postgresql as server
 from watchdog.conditions.codes import POSTGRESQL_PREFIX, Code, Severity
 from watchdog.conditions.model import Impact, Problem, Trait
 from watchdog.conditions.postgresql_codes import PostgresqlCode
+from watchdog.conditions.postgresql_failover import LEAVE_ISOLATED
 from watchdog.core.readiness.evidence import Evidence
 from watchdog.core.status import CoreNodeStatus
 from watchdog.status import phrasing, postgresql
@@ -32,6 +33,9 @@ def problems(cluster: Evidence) -> Iterator[Problem]:
         if one.code == PostgresqlCode.DATA_UNREADABLE and one.node == leader:  # keep the countdown
             explains = (code for code in problem.explains if (leader, code) not in replaced)
             problem = problem._replace(explains=tuple(explains))
+        if one.code == PostgresqlCode.SERVER_UNREACHABLE and one.node == leader:
+            leave = LEAVE_ISOLATED.format(node=leader)
+            problem = problem._replace(remedy=f"{problem.remedy}; {leave}")
         if is_cut_off and one.node == leader and _has(one, Trait.CLOSED):
             yield problem.preventing_failover()
         elif problem[:2] not in replaced and not (is_cut_off and _has(one, Trait.BEHIND)):

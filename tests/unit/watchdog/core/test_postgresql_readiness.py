@@ -101,3 +101,9 @@ def test_unreadable_data_does_not_hide_when_the_failover_is_due(cluster):
     _, (outage, cause) = verdict(cluster, "a data_unreadable")
     assert "a failover begins in 4 s" in outage["text"]
     assert cause["code"] == "postgresql_data_unreadable"
+
+
+@pytest.mark.parametrize("node", ["a", "c"])
+def test_a_stop_is_advised_only_if_the_unreachable_server_is_the_primary(cluster, node):
+    _, (problem,) = verdict(cluster, f"{node} server_unreachable")
+    assert ("stop quorumdog on a" in problem["remedy"]) == (node == "a")

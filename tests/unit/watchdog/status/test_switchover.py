@@ -60,3 +60,10 @@ def test_force_is_not_offered_against_the_verdict_of_a_quorum() -> None:
     with pytest.raises(SwitchoverError) as refused:
         choose(normalize(led_by_a(c="called_dead")), "c", ["b", "c"], force=False)
     assert refused.value.args[1] == "fix it"
+
+
+@pytest.mark.parametrize("code", ["postgresql_not_streaming", "postgresql_standby_incomplete"])
+def test_a_stop_is_advised_instead_of_force_if_the_standby_gets_no_wal(code) -> None:
+    with pytest.raises(SwitchoverError, match="stop quorumdog on a") as refused:
+        choose(normalize(led_by_a(c=code)), "c", ["c"], force=False)
+    assert "--force" not in refused.value.args[1]

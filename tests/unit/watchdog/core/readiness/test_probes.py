@@ -141,3 +141,9 @@ def test_a_certificate_that_all_observers_see_ending_is_one_warning() -> None:
         publish(cluster, node, OK, certificate={"target": "https://shop/"})
     found = cluster.verdict(Workloads(vips=VIP))["problems"]
     assert [(x["code"], x["severity"]) for x in found] == [("certificate_expiring", "warning")]
+
+
+@pytest.mark.parametrize("promotes", [True, False])
+def test_a_stop_is_advised_for_a_blocked_primary_only_if_a_promotion_follows(promotes) -> None:
+    found = probed(PAIR, "", "silent postgresql").verdict(Workloads(vips=VIP, promotes=promotes))
+    assert any("stop quorumdog on a" in one["remedy"] for one in found["problems"]) == promotes

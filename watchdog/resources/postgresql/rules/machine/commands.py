@@ -2,6 +2,7 @@
 
 from typing import Final, NamedTuple
 
+from watchdog.conditions.postgresql_failover import LEAVE_ISOLATED
 from watchdog.resources.postgresql.rules.machine import (
     disks,
     eligibility,
@@ -65,7 +66,8 @@ def _promote_standby(state: KeeperState) -> Offer | Blocker:
         if (payload := view.payloads.get(leader)) and payload.is_keeper_down:
             return Blocker(f"the keeper of {leader} does not answer: stop quorumdog there first")
         return Blocker(
-            f"{leader} leads: use `quorumdog switchover`, which loses no data. "
+            f"{leader} leads: while replication works, `quorumdog switchover` loses no data; "
+            f"{LEAVE_ISOLATED.format(node=leader)}. "
             "If its server has just begun to hang, try again when `quorumdog status` shows that"
         )
     if eligibility.standby_blocker(state) is None:

@@ -102,3 +102,7 @@ def test_the_failover_knows_of_a_list_that_was_cleared_in_the_last_poll():
     state = polled(leader(**LOSSLESS, eviction=ACCEPTED), PRIMARY._replace(disk=STALLED))
     assert not state.view.is_primary
     assert not state.view.policy.is_synchronous
+
+
+def test_a_refused_takeover_names_a_way_out_that_needs_no_replication():
+    assert "stop quorumdog on a" in commands.take_over(standby()).text
