@@ -25,7 +25,7 @@ from watchdog.resources.postgresql.monitor import IS_CONFLICT, ServerMonitor, in
 from watchdog.resources.postgresql.postmaster import Postmaster
 from watchdog.resources.postgresql.registration import AdminRequests, PostmasterRegistration
 from watchdog.resources.postgresql.replication import Replication
-from watchdog.resources.postgresql.rules import actions, synchronous
+from watchdog.resources.postgresql.rules import actions, conninfo, synchronous
 from watchdog.resources.postgresql.rules.actions import Action, DetachResult
 from watchdog.resources.postgresql.rules.cluster_state import ClusterState
 from watchdog.resources.postgresql.rules.control_data import SHUT_DOWN, ControlData
@@ -78,6 +78,10 @@ WHERE backend_type = 'client backend' AND (xact_start IS NOT NULL OR backend_xmi
 """  # noqa: S608 only a constant is inserted
 """SQL: terminates all open transactions if a query blocks replay. PostgreSQL does not show which
 one conflicts, and a cancel request would not end one that is idle."""
+TERMINATE_SENDER: Final = """
+SELECT count(pg_terminate_backend(pid)) FROM pg_stat_replication
+WHERE application_name = {} AND sync_state = 'sync'
+"""
 
 
 async def stop_receiver(session: PgSession) -> None:
@@ -666,6 +670,8 @@ class ServerController:
                 await wait_for_wal(session, self._data, position, self.sync_s)
             case actions.TerminateQueries():
                 await session.ask(TERMINATE_CONFLICTS)
+            case actions.TerminateSender(name):
+                await session.ask(TERMINATE_SENDER.format(conninfo.literal(name)))
             case actions.ResumeReplay():
                 await session.ask("SELECT pg_wal_replay_resume()")
             case actions.SetApplyDelay(value):

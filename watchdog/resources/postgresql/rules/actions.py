@@ -28,6 +28,12 @@ class TerminateQueries(NamedTuple):
     """Terminate the sessions that block replay."""
 
 
+class TerminateSender(NamedTuple):
+    """Disconnect the synchronous standby with this `application_name` from the local primary."""
+
+    name: str
+
+
 class ResumeReplay(NamedTuple):
     """Resume paused replay."""
 
@@ -156,6 +162,7 @@ Action = (
     Detach
     | Fetch
     | TerminateQueries
+    | TerminateSender
     | ResumeReplay
     | SetApplyDelay
     | OverrideStandbys
@@ -205,6 +212,8 @@ def describe_action(action: Action) -> str:
             return f"fetch WAL from {node}"
         case TerminateQueries():
             return "terminate the queries that block replay"
+        case TerminateSender(name):
+            return f"disconnect the stalled standby {name}"
         case ResumeReplay():
             return "resume replay"
         case SetApplyDelay(value):

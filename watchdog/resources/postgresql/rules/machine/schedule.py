@@ -96,6 +96,7 @@ def _by_urgency(state: KeeperState) -> Iterator[Action | None]:
     yield _first_start(state)
     yield handover.due_action(state)
     yield state.pair.due_action(view)
+    yield state.sender_watch.due_action(view) if isinstance(state.phase, phases.Primary) else None
     yield state.recovery.due_action(view)
     yield _standby_action(state) if view.is_standby else None
     yield replay.due_action(state)

@@ -1,13 +1,15 @@
 """Finds the standbys that are connected to the local primary, but confirm none of its commits.
 
 A standby that has vanished or frozen seems to stream until `wal_sender_timeout`, and one whose
-replay is blocked does so for ever. The result only makes the standbys hurry (see `replay`): it is
-no evidence about data.
+replay is blocked does so for ever. The result is no evidence about data. It makes the standbys
+hurry (see `replay`), and disconnects one that keeps the next standby of a `FIRST` list from taking
+its place. A failover allows for that, because any connection may break at any time.
 """
 
 from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
 
+from watchdog.resources.postgresql.rules.actions import TerminateSender
 from watchdog.resources.postgresql.rules.choice import Drawback
 from watchdog.resources.postgresql.rules.machine.view import KeeperView
 
@@ -15,6 +17,8 @@ STALL_MS: Final = 2_000
 REPORT_MS: Final = 10_000
 """The default `wal_receiver_status_interval`. A standby that has received all WAL reports only this
 often while it replays a long transaction. No apply delay is given up for that silence."""
+HURRY_MS: Final = 6_000
+"""How long a stalled standby may take to unblock its replay, before it is disconnected."""
 
 
 class SenderWatch(NamedTuple):
@@ -27,7 +31,7 @@ class SenderWatch(NamedTuple):
         poll = view.poll
         if not poll.is_known:
             return SenderWatch(stalled=self.stalled)
-        ends = poll.replayed_by if poll.policy.awaits_replay else poll.flushed_by
+        ends = _confirmed_by(view)
         behind = [one for one in ends if one[1] < poll.position and poll.is_commit_waiting]
         since = {one: self.behind_ms.get(one, view.now_ms) for one in behind}
         overdue = {x for x in behind if view.has_lasted(since[x], _patience_ms(view, x[0]))}
@@ -40,6 +44,24 @@ class SenderWatch(NamedTuple):
             return [*server.senders]  # that spare would give up its delay or its pause in vain
         useless = {*server.spare_senders, *(name for name, _ in self.stalled)}
         return [name for name in server.senders if name not in useless]
+
+    def due_action(self, view: KeeperView) -> TerminateSender | None:
+        """Disconnect a stalled standby if a spare one, which is ahead of it, can replace it."""
+        spares = view.poll.spare_senders
+        if not spares or view.cluster.paused:
+            return None
+        working = {*_confirmed_by(view)} - self.stalled
+        spare_end = max((end for name, end in working if name in spares), default=0)
+        for (name, end), since_ms in self.behind_ms.items():
+            is_overdue = view.has_lasted(since_ms, _patience_ms(view, name) + HURRY_MS)
+            if is_overdue and name not in spares and end < spare_end:
+                return TerminateSender(name)
+        return None
+
+
+def _confirmed_by(view: KeeperView) -> tuple[tuple[str, int], ...]:
+    poll = view.poll
+    return poll.replayed_by if poll.policy.awaits_replay else poll.flushed_by
 
 
 def _patience_ms(view: KeeperView, sender: str) -> int:

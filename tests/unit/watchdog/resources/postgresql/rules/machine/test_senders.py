@@ -2,10 +2,14 @@
 
 from tests.unit.watchdog.resources.postgresql.rules.machine.situations import (
     POSITION,
+    PRIMARY,
     cases,
     leader,
 )
+from tests.unit.watchdog.resources.postgresql.rules.machine.test_step import polled
+from watchdog.resources.postgresql.rules.actions import TerminateSender
 from watchdog.resources.postgresql.rules.choice import CandidateProfile, Drawback
+from watchdog.resources.postgresql.rules.machine import schedule
 from watchdog.resources.postgresql.rules.machine.senders import SenderWatch
 from watchdog.resources.postgresql.rules.synchronous import CommitPolicy
 
@@ -60,3 +64,21 @@ def test_a_delayed_spare_keeps_its_delay_because_it_could_not_confirm_anyway():
 )
 def test_no_delay_is_given_up_while_a_standby_may_be_replaying_a_long_transaction(polls, counts):
     assert bool(confirming(polls, c={"profile": CandidateProfile(Drawback.DELAYED)})) == counts
+
+
+@cases(
+    ("changes", "seconds", "paused", "is_due"),
+    stalled=({}, 8, False, True),
+    briefly=({}, 7, False, False),
+    paused=({}, 8, True, False),
+    nobody_waits=(IDLE, 8, False, False),
+    no_spare=({"spare_senders": ()}, 8, False, False),
+    only_the_spare_stalls=({"spare_senders": ("b",)}, 8, False, False),
+    both_stall=({"flushed_by": (("b", 1), ("c", 2))}, 8, False, False),
+)
+def test_a_stalled_standby_is_disconnected_for_a_working_spare(changes, seconds, paused, is_due):
+    poll = PRIMARY._replace(
+        flushed_by=(("b", 1), ("c", POSITION)), spare_senders=("c",), is_commit_waiting=True
+    )._replace(**changes)
+    state = polled(leader(paused=paused), poll, poll, every_ms=1000 * seconds)
+    assert schedule.next_action(state) == (TerminateSender("b") if is_due else None)
