@@ -4,6 +4,7 @@ import pytest
 
 from tests.simulation.services.mix import REDIS
 from tests.simulation.services.scenarios import SCENARIOS, Scenario, run_scenario
+from watchdog.core.events import PendingStopsChanged
 from watchdog.resources.services import runner
 from watchdog.resources.services.rules import payload
 from watchdog.timing.instant import SECOND
@@ -41,3 +42,18 @@ def test_a_restarted_voter_acknowledges_the_record_that_it_had_to_shorten(monkey
 
     monkeypatch.setattr(runner, "fits_state_file", lambda _: False)
     run_scenario(Scenario(story), REDIS)
+
+
+def test_a_promotion_awaits_a_stop_that_only_the_witness_hears_of():
+    def story(world):
+        world.take_backups()
+        old, new = sorted(world.servers, key=lambda server: not server.is_primary)
+        alpha, beta = old.machine, new.machine
+        alpha.node.post(PendingStopsChanged(has_any=True))
+        inbound = [(other.index, alpha.index) for other in world.machines if other is not alpha]
+        world.network.cut([*inbound, (alpha.index, beta.index)])
+        assert not world.wait_until(lambda: new.is_primary, 13 * SECOND)
+        alpha.node.post(PendingStopsChanged(has_any=False))
+        assert world.wait_until(lambda: new.is_primary, 15 * SECOND), world.describe()
+
+    run_scenario(Scenario(story, starts_formed=True), REDIS)

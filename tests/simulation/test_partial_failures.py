@@ -240,3 +240,14 @@ def test_a_restart_awaits_a_stop_that_only_the_witness_hears_of(is_lost):
         else:
             beta.node.post(PendingStopsChanged(has_any=False))
         expect_service(world, [alpha], 12 if is_lost else 3)
+
+
+def test_a_restart_awaits_a_stop_that_is_reported_before_the_coordinator_notices_the_cut():
+    with cluster("2w") as (world, alpha, beta, _):
+        world.network.cut([(alpha.index, beta.index), (beta.index, alpha.index)])
+        beta.node.post(PendingStopsChanged(has_any=True, has_stray=True))
+        alpha.server.kill()
+        world.advance(100 * MS)
+        assert alpha.node.published_view().relayed_stops
+        world.advance(4 * SECOND)
+        assert not world._answers_clients(alpha)

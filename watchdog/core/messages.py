@@ -138,7 +138,8 @@ class Hello:
     findings: tuple[tuple[str, str], ...] | None = None
     """The code and text of each failover problem of the sender; None before version 0.3.0."""
     unreachable: tuple[str, ...] = ()
-    """The members that the sender does not hear. Valid only if `findings` is not None."""
+    """The members that the sender does not hear. Complete only if `findings` is not None, or the
+    sender is newer than 0.5.0 and has services without a fence."""
     stop_ms: int = 0
     """How long the sender's workloads may take to stop. If not 0, its voters ask before exiting."""
     stopping: bool = False
@@ -170,7 +171,7 @@ class Hello:
     unstopped: bool = False
     """The sender does not lead, its services may still run, and a successor would not fence it."""
     hidden_stops: tuple[str, ...] = ()
-    """The nodes that have reported `unstopped` to the sender, and that its leader does not hear."""
+    """The nodes that have reported `unstopped` to the sender, and that its leader may not hear."""
 
     @property
     def unfit_reason(self) -> Reason:

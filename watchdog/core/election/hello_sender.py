@@ -20,7 +20,7 @@ from watchdog.conditions.model import Trait
 from watchdog.core.components import NodeComponents
 from watchdog.core.election.cluster_start import ClusterStart
 from watchdog.core.election.departures import stop_limit_ms
-from watchdog.core.election.relay import candidates_to_relay, stops_hidden_from
+from watchdog.core.election.relay import candidates_to_relay, stops_to_relay
 from watchdog.core.events import FactReported, SelfTested
 from watchdog.core.health.verdicts import NOT_SEEN
 from watchdog.core.maintenance import split_for_0_2, with_short_texts
@@ -104,6 +104,14 @@ def _workload_finding(parts: NodeComponents, now: Instant) -> tuple[str, str] | 
     return None
 
 
+def _awaits_stops(parts: NodeComponents) -> bool:
+    """Return True if the voters must know whom this node hears, even before its first self-test."""
+    settings = parts.ctx.settings
+    if not (settings.start_wait_ns or settings.has_replicated_data):
+        return False  # an old recording, which must replay with the same messages
+    return settings.has_services and not settings.has_fence
+
+
 ALWAYS_EVERY: Final = 5
 ALARMS_SENT_MAX: Final = 16
 VERDICTS_SENT_MAX: Final = 16
@@ -178,14 +186,14 @@ class HelloSender:
             "startup": str(self._cluster_start.phase),
             "relayed": candidates_to_relay(parts.roster, now)[:UNREACHABLE_SENT_MAX],
             "unstopped": parts.is_unstopped,
-            "hidden_stops": stops_hidden_from(leader, parts.roster, now)[:UNREACHABLE_SENT_MAX],
+            "hidden_stops": stops_to_relay(leader, parts.roster, now)[:UNREACHABLE_SENT_MAX],
         }
         return Snapshot(
             fields,
             parts.resources.payloads,
             parts.maintenance.announced,
             None if parts.store.old_members else parts.roster.membership,
-            () if findings is None else parts.roster.unreachable(now),
+            parts.roster.unreachable(now) if findings is not None or _awaits_stops(parts) else (),
             parts.departures.may_exit,
         )
 

@@ -53,16 +53,21 @@ def would_miss_unconfirmed_stop(candidate: str, roster: Roster, now: Instant) ->
     hello = roster.peers[candidate].hello
     if hello is not None and hello.leader == candidate:  # a re-election starts no service
         return False
-    return bool(stops_hidden_from(candidate, roster, now))
+    stops = stops_to_relay(candidate, roster, now)
+    return any(hello is None or name in hello.unreachable for name in stops)
 
 
-def stops_hidden_from(candidate: str | None, roster: Roster, now: Instant) -> tuple[str, ...]:
-    """Return the nodes with an unconfirmed stop that the peer `candidate` does not hear."""
+def stops_to_relay(candidate: str | None, roster: Roster, now: Instant) -> tuple[str, ...]:
+    """Return the nodes with an unconfirmed stop that the peer `candidate` must await.
+
+    That includes those which it still reaches. It may have missed their last report, and would
+    start a service as soon as it counts them as unreachable.
+    """
     if candidate is None or candidate not in roster.peers:
         return ()
-    hello, found = roster.peers[candidate].hello, []
+    found = []
     for name, peer in roster.peers.items():
-        if peer.unstopped is None or name == candidate or (hello and name not in hello.unreachable):
+        if peer.unstopped is None or name == candidate:
             continue
         last, heard_ns = peer.unstopped
         # A node that dies during an ordinary teardown must not delay the failover.
@@ -99,5 +104,5 @@ def _hidden_from(hello: Hello, roster: Roster, now: Instant) -> list[Hello]:
 
 
 def _is_healthy(hello: Hello) -> bool:
-    has_stalled = any(code in STALLS for code, _ in hello.findings or ())
+    has_stalled = hello.findings is None or any(code in STALLS for code, _ in hello.findings)
     return not (hello.vetoed or has_stalled or any(name in FAILURES for name in hello.alarms))

@@ -107,8 +107,8 @@ class HungRunner:
 
         This must not depend on how the last tenure ended, which a new process does not know.
         """
-        parts, settings = self._parts, self._parts.ctx.settings
-        is_awaited = not (settings.has_fence or settings.has_replicated_data)
+        parts = self._parts
+        is_awaited = not parts.ctx.settings.has_fence
         parts.is_unstopped = is_awaited and parts.active is None and self.may_services_run
 
     @property

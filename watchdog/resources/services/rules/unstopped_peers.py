@@ -9,17 +9,18 @@ from watchdog.resources.services.rules.payload import ElectionState, RunnerPeer
 def relayed_stop(service: str, election: ElectionState) -> tuple[str, str] | None:
     """Return an unreachable node whose stop of `service` a peer awaits, and that peer.
 
-    Such reports are not passed on again, or two nodes would keep each other waiting. A peer
-    that runs no services cannot name the service, so its report applies to all of them.
+    Such reports are not passed on again, or two nodes would keep each other waiting. A report of
+    the peer's node process applies to all services, unless its runner names those concerned.
     """
     reachable = {election.me, *(peer.name for peer in election.peers)}
+    detailed = set()
     for peer in election.peers:
         for name, node in peer.payload.unstopped if peer.payload else ():
             if name == service and node not in reachable:
                 return node, peer.name
-    detailed = {peer.name for peer in election.peers if peer.payload and not peer.is_witness}
+            detailed.add((node, peer.name))
     for node, reporter in election.relayed_stops:
-        if node not in reachable and reporter not in detailed:
+        if node not in reachable and (node, reporter) not in detailed:
             return node, reporter
     return None
 
