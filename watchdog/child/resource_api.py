@@ -160,6 +160,8 @@ class ClusterView(NamedTuple):
     """The reason for the handover is that this node cannot serve clients."""
     relayed_stops: tuple[tuple[str, str], ...] = ()
     """Each (node, peer) where that peer's node process reports an unfinished stop on that node."""
+    peer_returned: bool = False
+    """The peer of a pair is `declared_off`, but has been heard since `vote_since_ms`."""
 
     def voters(self, own: str) -> Weights:
         """Return the voting weights of this node, called `own`, and of its reachable peers."""

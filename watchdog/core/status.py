@@ -211,6 +211,7 @@ def cluster_view(
         declared_off=(off_peer,) if off_peer else roster.left_out,
         incarnation=parts.ctx.inc[:8].hex(),
         peer_exited=bool(pair_peer) and roster.lost_reason(pair_peer, now) is LostReason.GONE,
+        peer_returned=bool(off_peer and roster.peers[off_peer].changed_ns >= vote.since_ns),
         isolated=bool(pair_peer and why_isolated(parts)),
         provider_fails=addresses > 0 and count_obtainable(parts.ctx.me, facts) < addresses,
     )

@@ -40,6 +40,7 @@ class PeerState:
     """What this node knows about one other member."""
 
     __slots__ = (
+        "changed_ns",
         "earlier_seq",
         "gone",
         "heard_ns",
@@ -62,6 +63,8 @@ class PeerState:
         self.hello: Hello | None = None
         self.old_hello: Hello | None = None
         """The peer's last status before its connection closed; it may still send datagrams."""
+        self.changed_ns = 0
+        """When the last new status message arrived. Unlike `heard_ns`, it is never forgotten."""
         self.heard_ns: int | None = None
         """BOOTTIME of the peer's last authenticated message."""
         self.reach_ns = 0
@@ -263,7 +266,7 @@ class Roster:
         if self.is_sparse(hello, hello.leader, name, self.me.name):
             peer.reach_ns = max(peer.reach_ns, self._standby_reach_ns)
         peer.is_ranked = True
-        peer.heard_ns = now.boot_ns
+        peer.heard_ns = peer.changed_ns = now.boot_ns
         return True
 
     def is_sparse(self, theirs: Hello, leader: str | None, sender: str, receiver: str) -> bool:

@@ -63,8 +63,8 @@ class Fencing:
         self.stored = 0
         self.target: tuple[str, int] | None = None
         """The machine (NAME@ADDRESS) to fence now, and the epoch in which it ran workloads."""
-        self._target_serial: int | None = None
-        """The target's stray record when its fence began. It may reboot before the agent exits."""
+        self._target_strays: Mapping[str, int] = {}
+        """The target's stray records when its fence began. It may reboot before the agent exits."""
         self.delay_ms = 0
         """How long an unreachable former coordinator has to reconnect before it is fenced."""
         self.needs_unfencing: bool | None = False
@@ -213,7 +213,7 @@ class Fencing:
                 self._merge(name, StorageHolder(holder.epoch, is_over=True))
         if election.epoch and election.pair_peer:
             self._infer_peer_record(election)
-        self.strays.update(election, has_stray=self.has_stray, is_probed=is_probed)
+        self.strays.update(election, now, has_stray=self.has_stray, is_probed=is_probed)
         unreleased = self._suspects(election)
         if (self._failed and self._failed not in unreleased) or now >= self._banned_until_ms:
             self.banned = ""
@@ -269,8 +269,7 @@ class Fencing:
             self._back_off((machine, epoch), now)
         else:
             self._record_fence(machine, epoch)
-            if self.strays.serials.get(_name_of(machine)) == self._target_serial:
-                self.strays.clear(_name_of(machine))
+            self.strays.resolve(self._target_strays)
 
     def unfenced(self, failure: str, now: int) -> None:
         """Record the result of the agent's `on` action for this node; `failure` is "" if none."""
@@ -395,7 +394,7 @@ class Fencing:
             if why := self._unfencing_blocker(election.epoch, now, has_active=has_active):
                 return why
             if self.target is None and now >= self._retry_ms:
-                self.target, self._target_serial = (machine, epoch), self.strays.serials.get(name)
+                self.target, self._target_strays = (machine, epoch), self.strays.suspicions(name)
             return f"waiting until {name} is fenced, because its stop is unconfirmed; {remedy}"
         return ""
 

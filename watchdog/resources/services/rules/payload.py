@@ -371,6 +371,7 @@ class ElectionState(NamedTuple):
     has_indirect_candidate: bool = False
     relayed_stops: tuple[tuple[str, str], ...] = ()
     unstopped: tuple[str, ...] = ()
+    peer_returned: bool = False
 
     @property
     def has_quorum(self) -> bool:
@@ -424,6 +425,7 @@ def election_state_of(me: str, view: ClusterView) -> ElectionState:
         vote_since_ms=view.vote_since_ms,
         declared_off=view.declared_off,
         peer_exited=view.peer_exited,
+        peer_returned=view.peer_returned,
         has_indirect_candidate=view.has_indirect_candidate,
         unstopped=view.unstopped,
         relayed_stops=view.relayed_stops,

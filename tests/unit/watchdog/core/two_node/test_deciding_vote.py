@@ -54,6 +54,18 @@ def test_the_peer_counts_as_declared_off_from_a_takeover_until_it_supports_this_
     assert rig.node.cluster_view().declared_off == ()
 
 
+def test_the_managers_learn_that_a_peer_was_heard_after_the_takeover() -> None:
+    rig = granted("manual", "manual")
+    vote, roster = rig.parts.deciding_vote, rig.parts.roster
+    vote.take_over(VoteSource.FENCE, rig.now)
+    vote.since_ns = rig.now.boot_ns + 1
+    assert not rig.node.cluster_view().peer_returned
+    later = rig.now._replace(boot_ns=vote.since_ns)
+    roster.hello_received("b", replace(roster.peers["b"].hello), later)
+    roster.forget_hellos()
+    assert rig.node.cluster_view().peer_returned
+
+
 def test_a_takeover_that_ends_unused_does_not_make_a_later_election_skip_terms() -> None:
     """The gap would look like a takeover to the former primary, which would then be held."""
     rig = pair_leader("manual")

@@ -138,3 +138,76 @@ def test_a_slow_fence_agent_does_not_clear_an_instance_from_after_the_reboot():
     assert is_c_fenced_before_a_restart(cluster)
     cluster.nodes["a"].fencing.ended("", cluster.now)
     assert cluster.settle() == ["a start app"]
+
+
+def hear_of_a_stray_on_c_without_its_runner(cluster: Cluster, away: str) -> None:
+    cluster.silent, cluster.stuck, cluster.with_stray = {"c"}, {"c"}, {"c"}
+    cluster.away = set(away)
+    cluster.settle()
+
+
+@pytest.mark.parametrize("is_agent_slow", [False, True])
+def test_an_old_fence_does_not_clear_a_new_stray_instance_whose_runner_hangs(is_agent_slow):
+    cluster = with_stray_on_c()
+    assert is_c_fenced_before_a_restart(cluster)
+    cluster.nodes["b"].fencing.strays.serials = {}  # it has missed the first instance
+    if not is_agent_slow:
+        cluster.nodes["a"].fencing.ended("", cluster.now)
+    hear_of_a_stray_on_c_without_its_runner(cluster, away="a")
+    assert is_c_fenced_before_a_restart(cluster)
+    if is_agent_slow:
+        cluster.nodes["a"].fencing.ended("", cluster.now)
+        assert is_c_fenced_before_a_restart(cluster)
+    cluster.nodes["a"].fencing.ended("", cluster.now)
+    assert cluster.settle() == ["a start app"]
+
+
+def test_an_observer_that_has_stalled_during_a_fence_reports_the_stray_instance_again():
+    cluster = running(service("app"), has_fence=True)
+    hear_of_a_stray_on_c_without_its_runner(cluster, away="")
+    cluster.silent.add("b")
+    assert is_c_fenced_before_a_restart(cluster)
+    cluster.nodes["a"].fencing.ended("", cluster.now)
+    cluster.election = cluster.election._replace(has_stalled=True)
+    hear_of_a_stray_on_c_without_its_runner(cluster, away="a")
+    assert is_c_fenced_before_a_restart(cluster)
+
+
+def test_a_runner_that_resumes_clears_what_the_peers_have_heard_in_its_place():
+    cluster = with_stray_on_c()
+    hear_of_a_stray_on_c_without_its_runner(cluster, away="")
+    cluster.silent, cluster.stuck, cluster.with_stray = set(), set(), set()
+    stop_the_stray(cluster)
+    assert not is_c_fenced_before_a_restart(cluster)
+
+
+def test_a_node_that_was_fenced_before_storing_its_serial_does_not_use_it_again():
+    cluster = with_stray_on_c()
+    assert is_c_fenced_before_a_restart(cluster)
+    cluster.nodes["a"].fencing.ended("", cluster.now)
+    cluster.nodes["b"].fencing.strays.serials = cluster.nodes["c"].fencing.strays.serials = {}
+    cluster.away = {"a", "c"}
+    cluster.step("b")
+    cluster.away, cluster.now = {"a"}, cluster.now + 10_000
+    reboot_c_with_a_new_stray(cluster)
+    assert is_c_fenced_before_a_restart(cluster)
+
+
+@pytest.mark.parametrize("has_returned", [False, True])
+def test_a_takeover_clears_no_stray_instance_of_a_peer_that_was_heard_since(has_returned):
+    cluster = running(service("app"), has_fence=True)
+    hear_of_a_stray_on_c_without_its_runner(cluster, away="b")
+    cluster.election = cluster.election._replace(
+        vote_source="fence", declared_off=("c",), peer_returned=has_returned
+    )
+    assert is_c_fenced_before_a_restart(cluster) == has_returned
+
+
+def test_a_stop_is_awaited_that_a_peer_has_heard_of_but_not_its_runner():
+    cluster = running(service("app"))
+    cluster.away = {"c"}
+    cluster.election = cluster.election._replace(relayed_stops=(("c", "b"),))
+    cluster.crash("a", "app")
+    assert "a start app" not in cluster.settle()
+    cluster.election = cluster.election._replace(relayed_stops=())
+    assert cluster.settle() == ["a start app"]
