@@ -90,6 +90,15 @@ def test_a_stuck_server_is_killed_long_before_its_stop_timeout(bench: Bench, lim
     assert bench.run(START, stop, stop_timeout_ms=3_600_000) == ["running", "stopped"]
 
 
+def test_no_monitor_delays_the_failure_of_a_stop_that_leaves_processes(bench, monkeypatch) -> None:
+    monkeypatch.setattr("watchdog.resources.services.worker.SETTLE_MS", 0)
+    put_script(bench.file, f"echo $1 >>{bench.directory}/calls; exit 1")
+    with monkeypatch.context() as unkillable:
+        unkillable.setattr(service_groups, "kill", lambda _: True)
+        assert bench.run(LATE_STOP) == ["stop_failed"]
+    assert (bench.directory / "calls").read_text() == "stop\n"
+
+
 def test_a_stop_without_a_lease_leaves_no_process(bench: Bench) -> None:
     """It could be an umount that still writes, while the monitor finds no mount."""
     bench.agent(stop=f"{DAEMON}; exit 1")

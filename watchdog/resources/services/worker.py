@@ -549,16 +549,17 @@ class ServiceWorker:
             cgroups += [groups.mount + cgroup for cgroup in self.agent.family.cgroups]
         is_empty = await _wait_until(lambda: not self.tracker.kill(cgroups))
         needs_proof = self._needs_proof() or (plan.shared_storage and is_up)
-        if found is None or found.ok or (needs_proof and found.state != "stopped"):
-            found = await self._poll(lambda one: one.state == "stopped", 0)
-        if is_empty and _has_stopped(stop, found, needs_proof=needs_proof):
-            self.tracker.on_stopped()
-            self._start_failed_harmlessly = False
-            return "stopped", ""
+        left = "processes remain"
+        if is_empty:  # otherwise no result of the monitor could confirm the stop
+            if found is None or found.ok or (needs_proof and found.state != "stopped"):
+                found = await self._poll(lambda one: one.state == "stopped", 0)
+            if _has_stopped(stop, found, needs_proof=needs_proof):
+                self.tracker.on_stopped()
+                self._start_failed_harmlessly = False
+                return "stopped", ""
+            left = f"monitor reports {found.text if found.is_hard else found.state}"
         if plan.where != "everywhere":
             self.tracker.on_stop_failed()
-        reported = found.text if found.is_hard else found.state
-        left = f"monitor reports {reported}" if is_empty else "processes remain"
         return "stop_failed", f"after SIGKILL, {left}; stop: {stop.text}"
 
     async def _end_within(self, limit_ms: int, cgroups: list[str]) -> None:

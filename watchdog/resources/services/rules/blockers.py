@@ -57,6 +57,8 @@ class Cause(Enum):
     RELOAD = "waiting until the services that were changed have stopped"
     STARTING = "waiting until {service} has started"
     STOPPING = "waiting for the {detail} action of {service}"
+    HANDING_OVER = "{node} is handing over: {detail}"
+    FENCE_DUE = "{node} has stepped down, and will be fenced after its lease unless {service} stops"
     PROBING = "waiting for the monitor of {service}"
     UNMANAGED = "{service} has failed; it is restarted after the pause"
     FAILED = "{service} has failed, and no other node can run it"

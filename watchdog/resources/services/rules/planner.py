@@ -173,7 +173,7 @@ class ServicePlanner:
         self.election = ElectionState()
         self.now = 0
         self.blocker: Blocker | None = None
-        """What the coordinator is waiting for."""
+        """What the coordinator is waiting for. The peers show it until its lease has expired."""
         self.has_stopped = False
         """True if this node has stopped or demoted all that it can for a handover. A service whose
         stop has failed, and its dependencies, may still be active."""
@@ -340,8 +340,10 @@ class ServicePlanner:
         self.has_stopped = not stop_wait and is_probed
         start_wait = self._start_next(silent) if self._is_coordinator and not stop_wait else None
         self.has_stopped &= self.catch_up.is_done
+        if stop_wait and self.election.is_leaving:
+            stop_wait = Blocker(Cause.HANDING_OVER, node=self.me, detail=stop_wait.text)
         blocker = quoted(self.catch_up.waiting) or stop_wait or start_wait
-        self.blocker = blocker if self.election.epoch else None
+        self.blocker = blocker if self.election.epoch else self._awaited_fence
         for name in self.services:
             self._schedule_local_job(name)
         if self.election.has_vips and all(map(self._is_settled, self.needed)):
@@ -500,6 +502,13 @@ class ServicePlanner:
     def _silent(self) -> list[str]:
         """The reachable peers that have sent no service state for at least `SILENT_MS`."""
         return [name for name, since in self._silent_ms.items() if self.now - since >= SILENT_MS]
+
+    @property
+    def _awaited_fence(self) -> Blocker | None:
+        if not (self._has_fence and self.fencing.has_leftovers) or self.election.two_node:
+            return None
+        stuck = (n for n, x in self.services.items() if x.is_exclusive and x.state == "stop_failed")
+        return next((Blocker(Cause.FENCE_DUE, name, self.me) for name in stuck), None)
 
     @property
     def _wanted(self) -> list[ServiceState]:
