@@ -222,6 +222,7 @@ def _standby_facts(server: PostgresServer) -> dict[str, object]:
         "timeline": server.data.min_recovery[0].number,
         "segment_size": SEGMENT,
         "cluster_name": "",
+        "has_lowered_default": instance.replayed in instance.target.lowered,
         "streaming": bool(instance.receiver and instance.receiver.sender),
         "replay": REPLAY_STATES.get(instance.wait_event),
     }

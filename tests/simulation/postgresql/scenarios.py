@@ -1521,6 +1521,16 @@ def primary_is_lost_after_it_has_outlived_its_keeper(world, alpha, beta):
 
 
 @scenario("2w")
+def primary_is_lost_before_an_alter_role_is_polled_or_replayed(world, alpha, beta):
+    alpha.machine.keeper.loop.is_frozen = beta.instance.is_paused = True
+    timeline, position = alpha.flush_position
+    timeline.lowered = range(position + RECORD, 1 << 62)
+    world.advance(SECOND // 2)
+    alpha.machine.lose_power()
+    _expect_no_promotion(world, beta, 10 * SECOND)
+
+
+@scenario("2w")
 def long_disconnected_standby_replaces_no_primary_without_a_keeper(world, alpha, beta):
     """Commits hang, so an operator is likely to clear the list."""
     beta.is_cut_off = True

@@ -19,6 +19,8 @@ class Timeline:
     begin: int = 0
     commits: list[tuple[int, int]] = field(default_factory=list, repr=False)
     """End position and time of each commit record."""
+    lowered: range = range(0)
+    """The positions at which a role has a lower default for `synchronous_commit`."""
 
     def __post_init__(self) -> None:
         self.switch_points: dict[Timeline, int] = {}

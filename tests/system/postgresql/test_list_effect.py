@@ -205,3 +205,25 @@ def test_a_promotion_waits_until_its_first_commit_obeys_the_new_list(make_server
         (await blocked_in(group, servers, "b", "SyncRep", controller.test_list(COMMIT))).cancel()
 
     asyncio.run(play(story))
+
+
+def test_a_promotion_finds_a_lowered_default_that_was_not_yet_replayed(make_servers):
+    servers = make_servers("synchronous_commit = local\nsynchronous_standby_names = 'a, b'")
+    servers.copy()
+    servers.wait("a", "select sync_state from pg_stat_replication", "sync")
+    standby = controller_of(servers, "b")
+    standby.checks_role_defaults = True
+
+    async def promote_after(change):
+        servers.ask("b", "select pg_wal_replay_pause()")
+        servers.ask("a", f"set synchronous_commit = on; alter database template1 {change}")
+        await standby.execute(Promote(1, ""), lambda: True)
+
+    async def story(_):
+        with pytest.raises(ValueError, match="was lowered"):
+            await promote_after("set synchronous_commit = off")
+        assert (await standby.poll()).has_lowered_default
+        await promote_after("reset synchronous_commit")
+        assert servers.ask("b", "select pg_is_in_recovery()") == "f"
+
+    asyncio.run(play(story))

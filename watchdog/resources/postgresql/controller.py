@@ -62,6 +62,7 @@ DEFERRED_CHECKPOINT: Final = f"{TEST_TRANSACTION} CHECKPOINT"
 """SQL: a checkpoint that begins once commits return. No fallback takes effect while it runs."""
 RECEIVER: Final = "SELECT pid FROM pg_stat_wal_receiver"
 IN_RECOVERY: Final = "SELECT pg_is_in_recovery()"
+RESUME_REPLAY: Final = "SELECT pg_wal_replay_resume()"
 TERMINATE_SLOT_SYNC: Final = """
 SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity
 WHERE backend_type = 'slotsync worker'
@@ -130,6 +131,27 @@ async def wait_for_wal(session: PgSession, data: Path, position: int, sync_s: fl
         elif loop.time() > deadline:
             raise TimeoutError(f"no WAL arrived for {stall_s:g} s")
         await asyncio.sleep(RECOVERY_POLL_S)
+
+
+async def replay_all(session: PgSession, data: Path, archive: ArchiveProbe) -> ServerState:
+    """Return the state of a detached standby at the end of its WAL. Raises like `promote`."""
+    loop, due = asyncio.get_running_loop(), 0.0
+    archive_due = loop.time() + ARCHIVE_EVERY_S
+    earlier = await query_state(session, data)
+    while not (server := await query_state(session, data)).shows_all_wal(earlier):
+        earlier = server
+        if server.replay is ReplayState.PAUSED:
+            await session.ask(RESUME_REPLAY)
+        if server.replay is ReplayState.BLOCKED and loop.time() >= due:
+            await session.ask(TERMINATE_CONFLICTS)
+            due = loop.time() + TERMINATE_EVERY_S
+        if loop.time() >= archive_due:
+            if await archive.blocks_replay(session):
+                raise OSError(HANGS_IN_ARCHIVE)
+            archive_due = loop.time() + ARCHIVE_EVERY_S
+        if not server.has_replayed_all:
+            await asyncio.sleep(RECOVERY_POLL_S)
+    return server
 
 
 async def promote(
@@ -413,6 +435,7 @@ class ServerController:
         self.begins_in_fallback = False
         self.defers_checkpoint = False
         self.must_step_down = False
+        self.checks_role_defaults = False
         self.checkpointer_us: int | None = None
         self._progress = ""
         self._confirmed_epoch = 0
@@ -673,7 +696,7 @@ class ServerController:
             case actions.TerminateSender(name):
                 await session.ask(TERMINATE_SENDER.format(conninfo.literal(name)))
             case actions.ResumeReplay():
-                await session.ask("SELECT pg_wal_replay_resume()")
+                await session.ask(RESUME_REPLAY)
             case actions.SetApplyDelay(value):
                 await self._replication.set_apply_delay(session, value)
             case actions.OverrideStandbys(names, is_awaited):
@@ -694,6 +717,10 @@ class ServerController:
         if names is not None or self.is_list_unproven or self.checkpointer_us is not None:
             await self._apply_list(session, names)
         await self._replication.prepare_promotion(session)
+        if self.checks_role_defaults:
+            replayed = await replay_all(session, self._data, self._archive)
+            if replayed.has_lowered_default:
+                raise ValueError(synchronous.LOWERED_UNSEEN)
         await promote(session, self._archive, defers_checkpoint=self.defers_checkpoint)
 
     async def _apply_list(self, session: PgSession, names: str | None) -> None:

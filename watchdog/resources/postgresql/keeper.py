@@ -33,6 +33,7 @@ from watchdog.resources.postgresql.rules.machine import (
     preemption,
     report,
     restart,
+    role_defaults,
     schedule,
     start_window,
     storage,
@@ -146,6 +147,8 @@ class Controller(Protocol):
     """A fallback follows the promotion, and must not wait for its checkpoint."""
     must_step_down: bool
     """A shutdown goes ahead even if no standby would receive its WAL."""
+    checks_role_defaults: bool
+    """See `role_defaults.need_check`."""
     checkpointer_us: int | None
     """See `start_window.known_checkpointer_us`."""
 
@@ -718,6 +721,7 @@ class Keeper:
             falls_back = pair_primary.falls_back_after_promotion(self.machine.view)
             self._controller.defers_checkpoint = falls_back
             self._controller.must_step_down = self.machine.view.cluster.must
+            self._controller.checks_role_defaults = role_defaults.need_check(self.machine)
             self._controller.checkpointer_us = start_window.known_checkpointer_us(self.machine.view)
         if schedule.due_list_test(self.machine) is not None:
             self._may_test_list.set()

@@ -43,6 +43,7 @@ from watchdog.resources.postgresql.rules.settings import SAVED_STANDBY_NAMES, sp
 from watchdog.resources.postgresql.rules.synchronous import (
     AWAITS_REPLAY,
     COMMITS_WAIT,
+    HAS_LOWERED_DEFAULT,
     CommitPolicy,
 )
 from watchdog.resources.postgresql.session import PgRefusedError, PgSession
@@ -126,6 +127,7 @@ CASE WHEN pg_is_in_recovery() THEN json_build_object(
   'timeline', greatest((SELECT timeline_id FROM pg_control_checkpoint()),
                        (SELECT min_recovery_end_timeline FROM pg_control_recovery())),
   'segment_size', pg_size_bytes(current_setting('wal_segment_size')),
+  'has_lowered_default', {HAS_LOWERED_DEFAULT},
   'streaming', EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming'),
   'replay', (SELECT CASE
      WHEN {IS_CONFLICT} THEN 'blocked'
@@ -524,6 +526,7 @@ def _decode(facts: dict[str, Any], data: Path) -> ServerState:
         backlog=position - replayed,
         replay=ReplayState(facts["replay"] or ReplayState.RUNNING),
         is_streaming=facts["streaming"],
+        has_lowered_default=bool(facts.get("has_lowered_default")),
     )
 
 

@@ -223,6 +223,8 @@ class ServerState(NamedTuple):
     stays_closed: bool = False
     """A STARTING server admits no client, and is neither recovering nor writing its shutdown
     checkpoint. It waits for sessions to end, or cannot read its files."""
+    has_lowered_default: bool = False
+    """A standby has replayed a role's or database's `synchronous_commit` below `on`."""
 
     @property
     def extent(self) -> WalExtent:
@@ -243,6 +245,17 @@ class ServerState(NamedTuple):
         """True if so little WAL is left to replay that a promotion would be quick."""
         is_close = self.backlog <= BACKLOG_SMALL or self.replay is ReplayState.IDLE
         return self.is_end_known and is_close
+
+    @property
+    def has_replayed_all(self) -> bool:
+        """An incomplete last record remains as a backlog."""
+        is_done = not self.backlog or self.replay is ReplayState.IDLE
+        return self.is_known and self.is_end_known and is_done
+
+    def shows_all_wal(self, earlier: "ServerState") -> bool:
+        """This takes two polls, because a query's snapshot predates the position that it reads."""
+        is_unchanged = (self.position, self.backlog) == (earlier.position, earlier.backlog)
+        return earlier.has_replayed_all and self.is_known and is_unchanged
 
     def ruled_out(self, why: str) -> "ServerState":
         """Return the state of a server that does not respond, with what the files have shown."""

@@ -255,6 +255,13 @@ COMMITS_WAIT: Final = """(
 standby has flushed it. A session's own `SET synchronous_commit` is not visible to other sessions.
 It is also false if a default for this session's role or database hides the server's value.
 """
+HAS_LOWERED_DEFAULT: Final = """EXISTS (
+  SELECT FROM pg_db_role_setting, unnest(setconfig) AS item
+  WHERE item ~* '^synchronous_commit=' AND item !~* '=(on|true|yes|1|remote_apply)$')"""
+"""SQL: the part of COMMITS_WAIT that is replicated, and so describes a standby's primary too."""
+LOWERED_UNSEEN: Final = (
+    "synchronous_commit was lowered for a role or database, so commits may be missing"
+)
 AWAITS_REPLAY: Final = """(
   current_setting('synchronous_commit') = 'remote_apply'
   OR EXISTS (SELECT FROM pg_db_role_setting, unnest(setconfig) AS item

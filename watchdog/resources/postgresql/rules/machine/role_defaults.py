@@ -1,30 +1,45 @@
-"""Finds an `ALTER ROLE` or `ALTER DATABASE` that the primary's keeper has missed.
+"""Finds an `ALTER ROLE` or `ALTER DATABASE` that the primary's keeper has not reported.
 
-Such a default for `synchronous_commit` changes no configuration file, but a standby shows it once
-it has replayed the WAL. While the primary's position is known, `lag_max_mib` holds without this.
+Such a default for `synchronous_commit` changes no configuration file. But its own commit waits for
+a standby, so the chosen one has it, and shows it after replay. Commits have then been asynchronous
+for an unknown time, and `lag_max_mib` rules the failover out.
+
+Usually the regular polls settle this. Otherwise the promotion does, just before `pg_promote()`: it
+must await that replay anyway, and can free it from a hung archive.
 """
 
+from watchdog.resources.postgresql.rules.machine import phases
 from watchdog.resources.postgresql.rules.machine.state import KeeperState
-from watchdog.resources.postgresql.rules.machine.view import KeeperView
-from watchdog.resources.postgresql.rules.server import ReplayState, ServerState
 
 
-def are_current(earlier: ServerState, poll: ServerState) -> bool:
-    """This takes two polls, because a query's snapshot predates the position that it reads."""
-    was_replayed = not earlier.backlog or earlier.replay is ReplayState.IDLE
-    return earlier.is_known and poll.is_known and was_replayed and earlier.position == poll.position
+def are_lowered(state: KeeperState) -> bool:
+    """Only the end of the WAL counts, because the backlog may reset the default."""
+    is_lowered = state.polls.are_defaults_current and state.view.poll.has_lowered_default
+    return is_lowered and _may_be_missed(state)
 
 
-def are_lowered(view: KeeperView) -> bool:
-    return _may_be_missed(view) and not view.server.policy.waits
+def need_check(state: KeeperState) -> bool:
+    """Return True if a promotion must read the defaults at the end of the local WAL."""
+    view, detached = state.view, state.standby.detached
+    if detached is None or detached.epoch != view.epoch:
+        return False  # the successor in a switchover has every commit
+    is_settled = state.polls.are_defaults_current and not view.poll.has_lowered_default
+    return not is_settled and _may_be_missed(state)
 
 
 def await_replay(state: KeeperState) -> bool:
-    """Return True if a promotion must first see what the rest of the local WAL changes."""
-    is_accepted = state.view.last_record == state.standby.may_lose
-    return _may_be_missed(state.view) and not (state.polls.are_defaults_current or is_accepted)
+    """Return True if that check would probably fail, or be held up by an apply delay."""
+    server = state.view.server
+    is_hindered = server.has_lowered_default or bool(server.apply_delay)
+    return is_hindered and isinstance(state.phase, phases.Chosen) and need_check(state)
 
 
-def _may_be_missed(view: KeeperView) -> bool:
-    is_limited = view.config.lag_max is not None
-    return is_limited and view.is_reached_outdated and view.policy.is_synchronous
+def _may_be_missed(state: KeeperState) -> bool:
+    view, record = state.view, state.view.last_record
+    if record is None or record.node == view.node or record == state.standby.may_lose:
+        return False
+    former = view.payloads.get(record.node)
+    answer = former.answered.answer if former and former.answered else None
+    if view.is_fork or (answer and answer.position):
+        return False  # it has been promoted already, or the end of the primary's WAL is known
+    return view.config.lag_max is not None and view.policy.is_synchronous

@@ -11,6 +11,7 @@ from watchdog.resources.postgresql.rules.machine import (
     pair_primary,
     phases,
     replay,
+    role_defaults,
     selection,
 )
 from watchdog.resources.postgresql.rules.machine.state import KeeperState
@@ -74,6 +75,8 @@ def is_poll_urgent(state: KeeperState) -> bool:
     if state.polls.predates_resume or handover.published_position(state) is not None:
         return True
     if state.pair.unheld_ms is not None and view.list_effect.is_in_doubt:
+        return True
+    if role_defaults.await_replay(state):
         return True
     if view.server.role is ServerRole.ABSENT:
         # A declared primary must be bound to the lease as soon as its postmaster exists.

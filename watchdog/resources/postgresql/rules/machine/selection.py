@@ -200,8 +200,6 @@ def _choice_among(
         return CandidateChoice(None, f"{why}. To accept that, run {pair_proof.ACCEPT_LOSS} here")
     records: list[KeeperRecord | KeeperPayload] = [view.stored, *view.payloads.values()]
     policies = {one.policy for one in records if one.policy and is_same(record, one.record)}
-    if role_defaults.are_lowered(view) and all(one.node != record.node for one in answers):
-        policies.add(view.policy._replace(waits=False))
     last = LastPrimary(
         record,
         end.synchronous,
@@ -219,6 +217,9 @@ def _choice_among(
             last = last._replace(position=max(last.position, chosen.transfer[0].position))
         without = choose(working, last, view.config.members, view.config.lag_max)
         chosen = without if without.node else chosen
+    if chosen.node == view.node and role_defaults.are_lowered(state):
+        why = f"waits for {record.node}: {synchronous.LOWERED_UNSEEN}"
+        return CandidateChoice(None, f"{why}. To accept that, run {pair_proof.ACCEPT_LOSS} here")
     if chosen.node not in (None, record.node) and (unlocked := _unlock_blocker(state, record)):
         return CandidateChoice(None, unlocked.text)
     # The last primary has become a standby, with no more WAL than this one.

@@ -21,7 +21,6 @@ from watchdog.resources.postgresql.rules.machine import (
     list_effect,
     primary_position,
     restart,
-    role_defaults,
     schedule,
     selection,
     succession,
@@ -143,7 +142,7 @@ def _with_poll(state: KeeperState, polled: ServerState, now_ms: int) -> KeeperSt
         is_evicted=is_evicted,
         streamed_ms=now_ms if poll.is_streaming else state.polls.streamed_ms,
         primary_failing_ms=succession.failing_since(state.polls.primary_failing_ms, view),
-        are_defaults_current=role_defaults.are_current(state.view.poll, poll),
+        are_defaults_current=poll.shows_all_wal(state.view.poll),
     )
     watch = state.sender_watch.after_poll(view)
     return state._replace(view=view, polls=polls, hang=hang, sender_watch=watch)

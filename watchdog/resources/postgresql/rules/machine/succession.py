@@ -69,7 +69,7 @@ def _would_be_chosen(state: KeeperState, record: PrimaryRecord, leader: KeeperPa
     at = record.system, record.timeline, view.server.position
     answers = [Candidate(x, *at, profile=one) for x, one in profiles.items() if x != record.node]
     policies = [view.policy, leader.policy or view.policy]
-    if not view.server.policy.waits:  # the default of a role or database arrives through the WAL
+    if view.server.has_lowered_default:
         policies.append(view.policy._replace(waits=False))
     last = LastPrimary(record, position=view.reached, policies=policies, is_position_outdated=True)
     return choose(answers, last, view.config.members, view.config.lag_max).node is not None

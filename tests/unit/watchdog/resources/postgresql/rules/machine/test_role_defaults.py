@@ -4,45 +4,81 @@ from tests.unit.watchdog.resources.postgresql.rules.machine.situations import (
     POSITION,
     RECORD,
     STANDBY,
+    answered,
     cases,
     elected,
+    successor,
     vary,
 )
 from tests.unit.watchdog.resources.postgresql.rules.machine.test_disks import SYNCHRONOUS
 from tests.unit.watchdog.resources.postgresql.rules.machine.test_step import polled
-from watchdog.resources.postgresql.rules.machine import events, phases, selection, storage
+from watchdog.resources.postgresql.rules.choice import Drawback
+from watchdog.resources.postgresql.rules.machine import (
+    events,
+    phases,
+    role_defaults,
+    selection,
+    storage,
+)
 from watchdog.resources.postgresql.rules.machine.step import step
 from watchdog.resources.postgresql.rules.server import ReplayState
 from watchdog.resources.postgresql.rules.synchronous import CommitPolicy
 
-UNMEASURED = elected(stored=SYNCHRONOUS, lag_max=1 << 30, is_reached_outdated=True)
-LOWERED = STANDBY._replace(policy=CommitPolicy(waits=False))
+LIMITED = {"stored": SYNCHRONOUS, "lag_max": 1 << 30}
+LOWERED = STANDBY._replace(has_lowered_default=True)
 BEHIND = STANDBY._replace(backlog=1, replay=ReplayState.RUNNING)
 TORN = STANDBY._replace(backlog=1)
+RESTARTED = STANDBY._replace(is_end_known=False)
+LOCAL = STANDBY._replace(policy=CommitPolicy(waits=False))
 
 
 @cases(
     ("changes", "node"),
-    unknown_lag=({}, None),
-    known_lag=({"is_reached_outdated": False}, "b"),
+    unknown_lag=({"is_reached_outdated": True}, None),
+    silence_is_not_yet_reported=({}, None),
     no_limit=({"lag_max": None}, "b"),
+    primary_has_reported_it=({"stored": {"policy": {"waits": False}}}, "b"),
+    loss_is_accepted=({"may_lose": RECORD}, "b"),
+    backlog_may_reset_it=({"polls": {"are_defaults_current": False}}, "b"),
+    another_standby_has_more=({"c": answered("c", POSITION + 1)}, "c"),
+    own_setting_of_the_standby=({"server": LOCAL, "is_reached_outdated": True}, "b"),
 )
-def test_a_lowered_default_subjects_the_failover_to_the_lag_limit(changes, node):
-    assert selection.choice(vary(UNMEASURED, server=LOWERED, **changes)).node == node
+def test_an_unreported_lower_default_makes_the_failover_wait(changes, node):
+    state = elected(**LIMITED, server=LOWERED, polls={"are_defaults_current": True})
+    assert selection.choice(vary(state, **changes)).node == node
 
 
 @cases(
-    ("changes", "polls", "is_promoted"),
-    replaying=({}, [BEHIND, BEHIND], False),
-    snapshot_may_be_older=({}, [STANDBY], False),
-    more_has_arrived=({}, [STANDBY._replace(position=POSITION - 1), STANDBY], False),
-    lowered=({}, [STANDBY, LOWERED], False),
-    replayed=({}, [STANDBY, STANDBY], True),
-    incomplete_last_record=({}, [TORN, TORN], True),
-    loss_is_accepted=({"may_lose": RECORD}, [], True),
-    known_lag=({"is_reached_outdated": False}, [], True),
+    ("changes", "polls", "is_checked"),
+    replaying=({}, [BEHIND, BEHIND], True),
+    snapshot_may_be_older=({}, [STANDBY], True),
+    more_has_arrived=({}, [STANDBY._replace(position=POSITION - 1), STANDBY], True),
+    end_is_unknown=({}, [RESTARTED, RESTARTED], True),
+    only_seemed_idle=({}, [TORN, STANDBY], True),
+    lowered=({}, [STANDBY, LOWERED], True),
+    replayed=({}, [STANDBY, STANDBY], False),
+    incomplete_last_record=({}, [TORN, TORN], False),
+    loss_is_accepted=({"may_lose": RECORD}, [], False),
+    primary_is_back=({"a": answered("a")}, [], False),
 )
-def test_a_promotion_first_sees_what_the_backlog_changes(changes, polls, is_promoted):
-    state = polled(vary(UNMEASURED, server=BEHIND, **changes), BEHIND)
-    state = polled(step(state, events.Saved(storage.wanted_record(state))), *polls)
-    assert isinstance(state.phase, phases.Registering) == is_promoted
+def test_a_promotion_first_sees_what_the_backlog_changes(changes, polls, is_checked):
+    state = polled(elected(**LIMITED, server=BEHIND, **changes), BEHIND, *polls)
+    assert role_defaults.need_check(state) == is_checked
+
+
+def test_a_switchover_needs_no_check():
+    assert not role_defaults.need_check(successor(**LIMITED, server=LOWERED))
+
+
+@cases(
+    ("server", "begins"),
+    replaying=(BEHIND, True),
+    delayed=(BEHIND._replace(apply_delay="1h"), False),
+    lowered_so_far=(BEHIND._replace(has_lowered_default=True), False),
+)
+def test_a_promotion_begins_only_if_its_check_can_pass(server, begins):
+    delayed = answered("c", profile={"drawbacks": Drawback.DELAYED})
+    state = polled(elected(**LIMITED, server=server, c=delayed), server)
+    state = step(state, events.Saved(storage.wanted_record(state)))
+    assert isinstance(state.phase, phases.Registering) == begins
+    assert isinstance(polled(state, STANDBY, STANDBY).phase, phases.Registering)
