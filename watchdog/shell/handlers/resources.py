@@ -142,6 +142,8 @@ class ResourceRegistry:
         if manager == self.keeper:
             stats, advice = dict(body), body.get("advice")
             pid = stats.pop(postgresql.PID_KEY, None)
+            if self._silence:
+                self._silence.is_keeper_old = pid is None
             if isinstance(pid, int) and 0 < pid <= PID_MAX:  # until then, it has not polled
                 self.heard(manager, pid)
             self._publish_server(stats.pop(postgresql.FACT_KEY, None))

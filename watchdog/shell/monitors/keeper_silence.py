@@ -44,10 +44,12 @@ class KeeperSilence:
         """See `ResourceReport.verified_ms`."""
         self._changed_ms = clock.now_ms()  # an earlier process may have consumed an event
         self._is_listening = False
+        self.is_keeper_old = False
+        """Up to 0.5.0, a keeper reports no pid and ignores `verify`, so it is not watched."""
 
     def heard(self, postmaster: int = 0) -> None:
         """Note a message from the keeper, and the pid of the postmaster if it names one."""
-        self._postmaster = postmaster or self._postmaster
+        self._postmaster = postmaster or (0 if self.is_keeper_old else self._postmaster)
         self._was_heard.set()
         if self.inotify_fd is not None and not self._is_listening:
             self._is_listening = True
@@ -76,7 +78,7 @@ class KeeperSilence:
         while await self._may_be_unverified.wait():
             self._may_be_unverified.clear()
             answers, is_in_doubt = 0, False
-            while answers < ANSWERS and not self._is_verified:
+            while answers < ANSWERS and not (self._is_verified or self.is_keeper_old):
                 self._was_heard.clear()
                 if await self._does_answer(ask):
                     answers += 1

@@ -4,10 +4,12 @@ import asyncio
 import os
 import signal
 import subprocess
+from types import SimpleNamespace
 
 import pytest
 
 from watchdog.core.events import KeeperHeard, SettingsDoubted
+from watchdog.shell.handlers.resources import ResourceRegistry
 from watchdog.shell.monitors.keeper_silence import KeeperSilence, inspect
 from watchdog.system import activity, procfs
 
@@ -88,3 +90,25 @@ def test_a_change_is_in_doubt_only_while_the_keeper_does_not_answer(answers, dou
     os.close(events)
     assert [event.is_in_doubt for event in seen] == (doubts and [True, False])
     assert len(asked) <= 6
+
+
+@pytest.mark.parametrize("is_rollback", [False, True])
+def test_a_keeper_of_0_5_0_leaves_no_doubt(is_rollback):
+    """It reports no pid, and ignores `verify`. After a rollback, it replaces a current one."""
+    seen = []
+    node = SimpleNamespace(postgresql=SimpleNamespace(takes_over=True, hung_ms=1), has_runner=False)
+
+    async def main():
+        registry = ResourceRegistry(node, SimpleNamespace(put_local=seen.append))
+        ignored = registry.request_verifications(lambda *_: asyncio.sleep(60))
+        asking = asyncio.get_running_loop().create_task(ignored)
+        registry.heard(registry.keeper, os.getpid() * is_rollback)
+        for _ in range(4):
+            await asyncio.sleep(5)
+            registry.status_received(registry.keeper, {"role": "primary"})
+            registry.heard(registry.keeper)
+        assert asking.cancel()
+
+    asyncio.run(main())
+    doubts = [event.is_in_doubt for event in seen if isinstance(event, SettingsDoubted)]
+    assert doubts == [True, False] * is_rollback
