@@ -162,6 +162,8 @@ class ClusterView(NamedTuple):
     """Each (node, peer) where that peer's node process reports an unfinished stop on that node."""
     peer_returned: bool = False
     """The peer of a pair is `declared_off`, but has been heard since `vote_since_ms`."""
+    has_escalation_failed: bool = False
+    """This node has just been elected, but could not begin to serve."""
 
     def voters(self, own: str) -> Weights:
         """Return the voting weights of this node, called `own`, and of its reachable peers."""

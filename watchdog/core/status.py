@@ -213,6 +213,8 @@ def cluster_view(
         peer_exited=bool(pair_peer) and roster.lost_reason(pair_peer, now) is LostReason.GONE,
         peer_returned=bool(off_peer and roster.peers[off_peer].changed_ns >= vote.since_ns),
         isolated=bool(pair_peer and why_isolated(parts)),
+        has_escalation_failed=parts.eligibility.has_penalty(now)
+        or AlarmName.VIP_FAILED in parts.out.alarms,
         provider_fails=addresses > 0 and count_obtainable(parts.ctx.me, facts) < addresses,
     )
 

@@ -1530,6 +1530,18 @@ def primary_is_lost_before_an_alter_role_is_polled_or_replayed(world, alpha, bet
     _expect_no_promotion(world, beta, 10 * SECOND)
 
 
+@scenario(lag_max=1 << 16)
+def restarted_primary_cannot_escalate_and_alone_has_its_timeline(world, alpha, beta, gamma):
+    """The standbys lag too much to replace it, and it is killed right after each promotion."""
+    beta.is_cut_off = gamma.is_cut_off = True
+    world.advance(2 * SECOND)
+    alpha.machine.vips_added = lambda: False
+    alpha.kill()
+    beta.is_cut_off = gamma.is_cut_off = False
+    world.wait_until(EXPECTATION, lambda: beta.accepts_writes or gamma.accepts_writes, 15 * SECOND)
+    del alpha.machine.vips_added
+
+
 @scenario("2w")
 def long_disconnected_standby_replaces_no_primary_without_a_keeper(world, alpha, beta):
     """Commits hang, so an operator is likely to clear the list."""

@@ -195,6 +195,9 @@ class Eligibility:
         """Make this node ineligible until `until_ns`, as `rival` leads with another member list."""
         self._rival, self._rival_until_ns = rival, until_ns
 
+    def has_penalty(self, now: Instant) -> bool:
+        return now.boot_ns < self._penalty_until_ns
+
     def is_standing_down(self, now: Instant) -> bool:
         return now.boot_ns < self._standdown_until_ns
 
@@ -229,7 +232,7 @@ class Eligibility:
         if self.is_vetoed and (veto := self.effective_veto(now)):
             is_elsewhere = elsewhere is not None and veto == elsewhere.text  # during a pause
             return elsewhere if is_elsewhere else Reason(ReasonCode.VETOED, veto)
-        if now.boot_ns < self._penalty_until_ns:
+        if self.has_penalty(now):
             return Reason(ReasonCode.ESCALATION_FAILED, "its last escalation failed")
         if now.boot_ns < self._rival_until_ns:
             return Reason(

@@ -63,6 +63,9 @@ class CandidateProfile(NamedTuple):
     may_be_stale: bool = False
     """The standby has not caught up since it started, so it may be running on a snapshot that lacks
     commits which it had confirmed."""
+    can_fetch_timeline: bool = False
+    """The node has stored the last primary's record, so it may send or receive that timeline in a
+    transfer. Versions up to 0.5.0 transfer WAL only within a timeline."""
 
 
 class Candidate(NamedTuple):
@@ -153,6 +156,8 @@ def choose(
         is_lossless = last.is_synchronous or is_only_writer
         is_lossless &= not own.position or end >= last.position
         chosen = _with_last_primary(own, on_timeline, 0 if is_lossless else None)
+        if chosen.node == own.node and (transfer := _transfer_of_timeline(own, ours)):
+            return transfer
         return chosen._replace(assumes_policy=chosen.lost == 0 and not is_only_writer)
     promoted = [a for a in ours if a.is_fork and _profile(a).promoted_in]
     latest = max(promoted, key=lambda answer: _profile(answer).promoted_in, default=None)
@@ -260,6 +265,25 @@ def _with_last_primary(
         return itself
     best = _best_of([own, *on_timeline], lost)
     return itself if best.node == own.node else best
+
+
+def _transfer_of_timeline(own: Candidate, answers: Sequence[Candidate]) -> CandidateChoice | None:
+    """Let a standby fetch the timeline of a last primary (`own`) that cannot serve.
+
+    A failing escalation hook stops each new primary before a standby has connected. Without this,
+    no other server would ever qualify. As always, only a confirmed timeline is followed.
+    """
+    source = _profile(own)
+    if not (own.position and source.can_fetch_timeline) or source.promoted_in:
+        return None
+    behind = [
+        one
+        for one in answers
+        if one.timeline < own.timeline and 0 < one.position < own.position and not one.is_fork
+        if _profile(one).can_fetch_timeline and not _profile(one).has_fetched
+    ]
+    best = _best_of([own, *behind], None)
+    return best if best.transfer else None
 
 
 def _best_of(on_timeline: Sequence[Candidate], lost: int | None) -> CandidateChoice:

@@ -330,9 +330,9 @@ def _profile(value: object) -> CandidateProfile | None:
     match value:
         case [int(bits), str(name), int(promoted_in), bool(has_fetched), int(promoted_at), *more]:
             drawbacks = Drawback(bits & (~Drawback.NONE).value)
-            is_stale = more[:1] == [True]
+            is_stale, can_fetch = more[:1] == [True], more[1:2] == [True]
             return CandidateProfile(
-                drawbacks, name, promoted_in, has_fetched, promoted_at, is_stale
+                drawbacks, name, promoted_in, has_fetched, promoted_at, is_stale, can_fetch
             )
     return None
 

@@ -128,6 +128,7 @@ def profile(state: KeeperState) -> CandidateProfile:
         state.standby.has_fetched,
         stored.promoted_at,
         state.standby.catch_up.may_be_stale,
+        can_fetch_timeline=stored.record == view.last_record,
     )
 
 

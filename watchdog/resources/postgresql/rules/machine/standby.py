@@ -49,7 +49,7 @@ class StandbyHistory(NamedTuple):
     overdue_in: int | None = None
     """The last epoch in which the wait for the members' positions timed out."""
     failed_ms: int | None = None
-    """When a promotion last failed."""
+    """When a promotion last failed, or the escalation after it."""
     seen_leading: PrimaryRecord | None = None
     """The last primary that this process saw running on the coordinator."""
     has_all_of: PrimaryRecord | None = None
@@ -77,6 +77,10 @@ class StandbyHistory(NamedTuple):
         history = self._with_event(event, view)._with_primary(view)
         payload = view.coordinator_payload
         is_lacking = payload is not None and payload.lacks_standbys
+        record = view.stored.record
+        # The election's penalty ends before the killed server is back.
+        if view.cluster.has_escalation_failed and record and record.node == view.node:
+            history = history._replace(failed_ms=view.now_ms)
         return history._replace(
             receiver=_receiver(history.receiver, view),
             catch_up=history.catch_up.after(view),

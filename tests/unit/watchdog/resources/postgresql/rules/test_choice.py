@@ -331,3 +331,25 @@ def test_a_doubt_about_the_policy_does_not_let_a_snapshot_vouch_for_earlier_comm
     last = LAST_SYNCHRONOUS._replace(replicated=11, policies=doubted, is_position_outdated=True)
     assert choose([STALE, ranked("c")], last, [*"abc"]).node is None
     assert choose([STALE, ranked("c", 11)], last, [*"abc"]).node == "c"
+
+
+@cases(
+    ("source", "receiver", "changes", "is_fetched"),
+    escalation_failed=({}, {}, {}, True),
+    drained=({"drawbacks": Drawback.INELIGIBLE}, {}, {}, True),
+    healthy=({"drawbacks": Drawback.NONE}, {}, {}, False),
+    unconfirmed=({"promoted_in": 9}, {}, {}, False),
+    old_source=({"can_fetch_timeline": False}, {}, {}, False),
+    old_receiver=({}, {"can_fetch_timeline": False}, {}, False),
+    has_tried=({"drawbacks": Drawback.INELIGIBLE}, {"has_fetched": True}, {}, False),
+    delayed=({}, {"drawbacks": Drawback.DELAYED}, {}, False),
+    forked=({}, {}, {"is_fork": True}, False),
+    diverged=({}, {}, {"position": 20}, False),
+    old_primary=({}, {}, {"position": 0}, False),
+)
+def test_a_standby_fetches_the_timeline_of_a_failed_primary(source, receiver, changes, is_fetched):
+    able = CandidateProfile(can_fetch_timeline=True)
+    own = answer("a", 20, profile=able._replace(drawbacks=Drawback.FAILED)._replace(**source))
+    behind = answer("b", 10, 1, profile=able._replace(**receiver))._replace(**changes)
+    found = choose([own, behind], LastPrimary(A_WROTE), NAMES)
+    assert (found.node, found.transfer) == ((None, (own, "b")) if is_fetched else ("a", None))
