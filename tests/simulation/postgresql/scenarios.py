@@ -1522,12 +1522,15 @@ def primary_is_lost_after_it_has_outlived_its_keeper(world, alpha, beta):
 
 @scenario("2w")
 def primary_is_lost_before_an_alter_role_is_polled_or_replayed(world, alpha, beta):
-    alpha.machine.keeper.loop.is_frozen = beta.instance.is_paused = True
+    alpha.machine.keeper.loop.is_frozen, beta.replay_speed = True, 0
     timeline, position = alpha.flush_position
     timeline.lowered = range(position + RECORD, 1 << 62)
     world.advance(SECOND // 2)
     alpha.machine.lose_power()
-    _expect_no_promotion(world, beta, 10 * SECOND)
+    world.wait_until(EXPECTATION, lambda: not beta.upstream, FAILOVER_NS)
+    world.advance(SECOND)
+    world.heal_server(beta)
+    _expect_no_promotion(world, beta, 8 * SECOND)
 
 
 @scenario(lag_max=1 << 16)
