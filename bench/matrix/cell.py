@@ -56,6 +56,9 @@ def measure(row: Row, site: Site, fault: Fault, target: str, *, logs: Path) -> d
         with fault.inject(scene) as is_present:
             seen = _observe(scene, fault, is_present, record, fault_s, logs=logs)
             lost = _lost(row, site, seen.answers, 5) if seen.is_served() else None
+            if seen.moves() and not row.peer:
+                why = site.machines[seen.answers[-1].node].attempt("quorumdog why")
+                (logs / "why.txt").write_text(why.stdout + why.stderr, encoding="utf-8")
     (logs / "observed.json").write_text(json.dumps(seen._asdict()), encoding="utf-8")
     if record.blind_s > BLIND_S:
         raise LabError(f"this machine stalled the client for {record.blind_s:.1f} s")
