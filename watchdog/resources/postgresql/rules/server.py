@@ -100,9 +100,13 @@ class DiskState(NamedTuple):
         return self.stalled_ms >= self.hung_ms
 
     def capped_ms(self, wait_ms: int) -> int:
-        """Shorten a wait so that it ends when a stalled disk counts as hung."""
-        is_pending = self.is_stalled and not self.is_hung
-        return min(wait_ms, self.hung_ms - self.stalled_ms) if is_pending else wait_ms
+        """Shorten a wait so that it ends when a stalled disk counts as hung.
+
+        That moment may fall between two waits, so those that follow it closely are short too.
+        """
+        left_ms = self.hung_ms - self.stalled_ms
+        is_near = self.is_stalled and abs(left_ms) < wait_ms
+        return max(left_ms, wait_ms // 10) if is_near else wait_ms
 
     def bars_promotion(self, *, is_elected: bool) -> bool:
         """Return True if the disk has stalled for too long to promote this standby.

@@ -72,5 +72,10 @@ def test_the_limit_starts_again_when_the_disk_returns():
 
 
 def test_a_poll_does_not_outlast_the_hang_timeout_of_a_stalled_disk():
-    disks = (STALLED._replace(stalled_ms=ms, hung_ms=10_000) for ms in (0, 4000, 8000, 10_000))
+    disks = (STALLED._replace(stalled_ms=ms, hung_ms=10_000) for ms in (0, 4000, 8000, 15_000))
     assert [disk.capped_ms(5000) for disk in disks] == [5000, 5000, 2000, 5000]
+
+
+@pytest.mark.parametrize("stalled_ms", [10_000, 11_000])
+def test_a_hang_timeout_that_expires_between_two_polls_awaits_no_whole_poll(stalled_ms):
+    assert STALLED._replace(stalled_ms=stalled_ms, hung_ms=10_000).capped_ms(5000) == 500
