@@ -11,6 +11,7 @@ from watchdog.resources.postgresql.rules.machine import events
 from watchdog.resources.postgresql.rules.machine.state import KeeperState
 from watchdog.resources.postgresql.rules.machine.view import KeeperView
 from watchdog.resources.postgresql.rules.server import ServerRole, ServerState
+from watchdog.resources.postgresql.rules.space import Space
 
 
 class KeeperPhaseLog:
@@ -53,7 +54,7 @@ class KeeperPhaseLog:
         is_down = server.role in (ServerRole.STARTING, ServerRole.ABSENT, ServerRole.STANDBY)
         if is_down:
             self._note_symptom(now_ms - (server.unanswered.waited_ms if server.unanswered else 0))
-        if server.disk.is_stalled:
+        if server.disk.is_stalled or server.disk.space is Space.FULL:
             self._note_symptom(now_ms - server.disk.stalled_ms)
         elif not is_down:
             self._since_ms = None

@@ -7,6 +7,7 @@ from tests.unit.watchdog.resources.services.rules.cluster import Cluster, servic
 from watchdog.resources.postgresql.phase_log import KeeperPhaseLog
 from watchdog.resources.postgresql.rules.machine import events, phases
 from watchdog.resources.postgresql.rules.server import DiskState, Unanswered
+from watchdog.resources.postgresql.rules.space import Space
 from watchdog.resources.postgresql.rules.synchronous import CommitPolicy
 from watchdog.resources.services.phase_log import RunnerPhaseLog
 from watchdog.resources.services.rules.events import Died
@@ -29,6 +30,7 @@ def change(watch, old, new, now_ms):
         ([HUNG, HUNG, keepers.CRASHED], [35_000]),
         ([HUNG, keepers.PRIMARY, keepers.CRASHED], [10_000]),
         ([keepers.PRIMARY._replace(disk=DiskState(stalled_ms=20_000))], [50_000]),
+        ([keepers.PRIMARY._replace(disk=DiskState(space=Space.FULL))] * 2, [30_000]),
         ([HUNG, keepers.PRIMARY], []),
     ],
 )
