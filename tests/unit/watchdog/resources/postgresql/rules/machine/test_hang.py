@@ -1,5 +1,7 @@
 """When a primary that cannot be queried is given up."""
 
+import pytest
+
 from tests.unit.watchdog.resources.postgresql.rules.machine.situations import (
     SILENT,
     cases,
