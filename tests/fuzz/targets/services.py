@@ -92,6 +92,7 @@ def payloads():
                 payload.ServicesPayload(),
                 has_fence=True,
             )
+            planner.fencing.strays.runner_id = "1"
             peers = (payload.RunnerPeer("b", found),)
             planner.observe(
                 payload.ElectionState(epoch, coordinator, peers, Weights({"a": 1, "b": 1}), "a"),

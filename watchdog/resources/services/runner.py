@@ -274,7 +274,7 @@ class ServiceRunner:
         self._silence_ms = context.plan.timing.promise_ms
         self._stalled_until_ms = 0
         self._boot_ms = clock.wall_ms() - clock.now_ms()
-        self._planner.fencing.strays.boot_ms = self._boot_ms
+        self._planner.fencing.strays.runner_id = os.urandom(8).hex()
 
     def _recover_services(self) -> list[ServiceState]:
         """Return the services to manage when this process starts.

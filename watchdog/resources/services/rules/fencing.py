@@ -213,7 +213,7 @@ class Fencing:
                 self._merge(name, StorageHolder(holder.epoch, is_over=True))
         if election.epoch and election.pair_peer:
             self._infer_peer_record(election)
-        self.strays.update(election, now, has_stray=self.has_stray, is_probed=is_probed)
+        self.strays.update(election, has_stray=self.has_stray, is_probed=is_probed)
         unreleased = self._suspects(election)
         if (self._failed and self._failed not in unreleased) or now >= self._banned_until_ms:
             self.banned = ""

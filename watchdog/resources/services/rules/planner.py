@@ -214,7 +214,8 @@ class ServicePlanner:
     def _suspect_all(self) -> None:
         others = [name for name in self.election.servers if name != self.me]
         if self._has_fence:
-            self.fencing.strays.replace_lost(others, self.me, self.now)
+            for name in others:
+                self.fencing.strays.report(name)
         else:
             self.unstopped.restore((name, node) for name in self.services for node in others)
             self.unstopped.update(self.services, self.election, self.now)

@@ -1,41 +1,41 @@
 """Replicates which servers may have a stray instance, in a cluster with a fence agent.
 
-Each record has a serial number, which is odd while its server is suspected. All nodes store and
-send these numbers, and keep the greatest, so both a suspicion and its end reach a node that has
-missed them.
+Each report has a unique key, SERVER/ID, and a serial number, which is odd until the report ends.
+All nodes store and send these numbers, and keep the greatest, so both a suspicion and its end reach
+a node that has missed them.
 
 Any node that hears of a stray instance raises the suspicion. Only a fence or the suspect itself
 ends it. Time proves nothing, and neither does a payload without a stray instance, which may be
 older than the report that another node has passed on.
 
-A fence ends only the serials that were known when it began, so a new instance needs a greater one,
-even from a node that has missed the fence. Therefore one runner numbers the instances of each
-record: the suspect's own for NAME. If that runner is silent, each observer uses NAME/OBSERVER.
+A fence ends only the reports that were known when it began. No key is used twice, so it cannot end
+a later one, whatever has happened to the reporter's clock or state file.
+
+Two rules limit the size. A new report ends the known ones about its server: it travels with their
+ends, and a fence that follows it also follows them. And old ends are forgotten, which at worst
+revives a suspicion, and so causes a needless fence.
 """
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Mapping
 from typing import Final
 
 from watchdog.resources.services.rules.payload import ElectionState
 
-NEW_INSTANCE_STEP: Final = 1_000
-"""What a record's runner adds for a new instance. The others add 2 at a time, so this outranks the
-fence of an earlier instance, even if the news of it has not arrived."""
-LOST_CHANGES_MAX: Final = 1_000_000
-"""Far more changes than a state file can be behind."""
+ENDED_MAX: Final = 16
+"""How many ended reports are kept for the nodes that are absent."""
 
 
 class StrayRecords:
     def __init__(self) -> None:
         self.serials: Mapping[str, int] = {}
         """Each change replaces the mapping, so a reader may keep it."""
-        self.boot_ms = 0
-        """The wall-clock time of the boot. A new serial is at least the current time, because a
-        fence may have powered this node off before it had stored the last one."""
+        self.runner_id = ""
+        """Distinguishes this process from every other runner, including past ones."""
+        self._report_count = 0
         self._absent: Collection[str] | None = None
         """The suspects that the last update did not reach; None before the first one."""
         self._observed: Collection[str] = ()
-        """The records that this runner numbers, and whose instance the last update saw."""
+        """The servers whose instance the last update saw, and had to report itself."""
         self._had_stalled = False
 
     def suspicions(self, name: str) -> dict[str, int]:
@@ -57,19 +57,21 @@ class StrayRecords:
 
     def resolve(self, suspicions: Mapping[str, int]) -> None:
         """End these `suspicions`, but none that was raised since."""
-        self.merge({key: x + 1 for key, x in suspicions.items()})
+        if suspicions:
+            newest = max([*self.serials.values(), *suspicions.values()])
+            self.merge(dict.fromkeys(suspicions, (newest | 1) + 1))
 
     def clear(self, name: str) -> None:
         self.resolve(self.suspicions(name))
 
-    def replace_lost(self, names: Iterable[str], me: str, now: int) -> None:
-        """Suspect `names`, overriding any record of a peer that is older than the lost ones."""
-        for name in names:
-            self._suspect(f"{name}/{me}", LOST_CHANGES_MAX, self.boot_ms + now)
+    def report(self, name: str) -> None:
+        """Raise a suspicion that no earlier fence or probe can end."""
+        assert self.runner_id, "the keys would not be unique"
+        self.clear(name)
+        self._report_count += 1
+        self.merge({f"{name}/{self.runner_id}.{self._report_count}": 1})
 
-    def update(
-        self, election: ElectionState, now: int, *, has_stray: bool, is_probed: bool
-    ) -> None:
+    def update(self, election: ElectionState, *, has_stray: bool, is_probed: bool) -> None:
         """Apply the peers' reports, and what this node knows about its own services."""
         for peer in election.peers:
             if peer.payload and peer.payload.strays and peer.payload.strays != self.serials:
@@ -79,16 +81,18 @@ class StrayRecords:
             if peer.payload and peer.payload.has_stray and peer.payload.strays:
                 # A fence during its absence, of which news may yet arrive, does not cover this.
                 has_returned = self._absent is None or peer.name in self._absent
-                self._suspect(peer.name, int(has_returned))
+                if has_returned or not self.is_suspect(peer.name):
+                    self.report(peer.name)
             elif peer.has_stray or (peer.payload and peer.payload.has_stray):
-                observed.append(f"{peer.name}/{election.me}")
+                observed.append(peer.name)
             elif peer.payload and peer.payload.strays is None:
                 self.clear(peer.name)  # it keeps no records, so it cannot clear its own
-        self._number(observed, now, has_stalled=election.has_stalled)
+        self._report_new(observed, has_stalled=election.has_stalled)
         if is_probed and not has_stray:
             self.clear(election.me)
         if removed := {*map(_server_of, self.serials)} - election.servers.keys():
             self.serials = {k: x for k, x in self.serials.items() if _server_of(k) not in removed}
+        self._forget_old_ends(election)
         self._absent = self.absent(election)
         # The deciding vote outlasts its takeover, which says nothing about a later run of the peer.
         has_run_since = election.peer_exited or election.peer_returned
@@ -97,17 +101,24 @@ class StrayRecords:
                 if name in self._absent:
                     self.clear(name)
 
-    def _number(self, observed: Collection[str], now: int, *, has_stalled: bool) -> None:
+    def _report_new(self, observed: Collection[str], *, has_stalled: bool) -> None:
         """Count an instance as new unless it was seen throughout. A stall can hide a reboot."""
-        for key in observed:
-            if key in self._observed and has_stalled == self._had_stalled:
-                self._suspect(key)
-            else:
-                self._suspect(key, NEW_INSTANCE_STEP, self.boot_ms + now)
+        for name in observed:
+            is_same = name in self._observed and has_stalled == self._had_stalled
+            if not (is_same and self.is_suspect(name)):
+                self.report(name)
         self._observed, self._had_stalled = observed, has_stalled
 
-    def _suspect(self, key: str, increase_min: int = 0, serial_min: int = 0) -> None:
-        self.merge({key: max(self.serials.get(key, 0) + increase_min, serial_min) | 1})
+    def _forget_old_ends(self, election: ElectionState) -> None:
+        """Keep any end that a peer still lacks, or its payload would cause fence after fence."""
+        if len(self.serials) <= ENDED_MAX:
+            return
+        ended = sorted((x, key) for key, x in self.serials.items() if not x % 2)
+        old = {key for _, key in ended[:-ENDED_MAX]}
+        for peer in election.peers:
+            if peer.payload and peer.payload.strays:
+                old -= {key for key, x in peer.payload.strays.items() if x % 2}
+        self.serials = {key: x for key, x in self.serials.items() if key not in old}
 
 
 def _server_of(key: str) -> str:

@@ -80,6 +80,7 @@ class Cluster:
         self.drained: set[str] = set()
         self.nodes: dict[str, ServicePlanner] = {}
         self.reloading: dict[str, tuple[ServicePlan, ...]] = {}
+        self._runner_count = 0
         for name in NAMES:
             self.restart(name)
 
@@ -101,6 +102,8 @@ class Cluster:
             has_fence=self.has_fence,
             has_database=self.has_database,
         )
+        self._runner_count += 1
+        self.nodes[name].fencing.strays.runner_id = str(self._runner_count)
 
     def reload(self, *services: ServicePlan, on="abc") -> None:
         """Give some nodes another configuration."""

@@ -7,6 +7,7 @@ import pytest
 from tests.unit.watchdog.resources.services.rules.cluster import Cluster, running, service
 from watchdog.resources.services.rules import payload, summary
 from watchdog.resources.services.rules.payload import ServicesPayload
+from watchdog.resources.services.rules.strays import ENDED_MAX
 
 
 def with_stray_on_c(*, has_fence=True, cut="") -> Cluster:
@@ -211,3 +212,41 @@ def test_a_stop_is_awaited_that_a_peer_has_heard_of_but_not_its_runner():
     assert "a start app" not in cluster.settle()
     cluster.election = cluster.election._replace(relayed_stops=())
     assert cluster.settle() == ["a start app"]
+
+
+@pytest.mark.parametrize("is_runner_hung", [False, True])
+def test_an_old_fence_clears_no_report_of_nodes_that_lost_their_state_and_time(is_runner_hung):
+    cluster = with_stray_on_c()
+    if is_runner_hung:
+        hear_of_a_stray_on_c_without_its_runner(cluster, away="")
+    assert is_c_fenced_before_a_restart(cluster)
+    cluster.nodes["a"].fencing.ended("", cluster.now)
+    now, cluster.now, cluster.away = cluster.now, 1, {"a"}
+    cluster.nodes["b"].fencing.strays.serials = cluster.nodes["c"].fencing.strays.serials = {}
+    reboot(cluster, "b")
+    reboot_c_with_a_new_stray(cluster)
+    cluster.now = now
+    assert is_c_fenced_before_a_restart(cluster)
+    cluster.nodes["a"].fencing.ended("", cluster.now)
+    assert cluster.settle() == ["a start app"]
+
+
+def test_the_records_stay_small_however_often_a_runner_restarts():
+    cluster = with_stray_on_c()
+    for _ in range(2 * ENDED_MAX):
+        cluster.restart("b")
+        cluster.settle()
+    assert {len(x.strays) for x in cluster.payloads.values()} == {ENDED_MAX + 1}
+    stop_the_stray(cluster)
+    assert not is_c_fenced_before_a_restart(cluster)
+
+
+def test_an_outdated_payload_with_many_reports_causes_only_one_fence():
+    cluster = running(service("app"), has_fence=True)
+    reports = {f"c/{number}": 1 for number in range(2 * ENDED_MAX)}
+    cluster.nodes["b"].fencing.strays.merge(reports)
+    assert is_c_fenced_before_a_restart(cluster)
+    cluster.nodes["a"].fencing.ended("", cluster.now)
+    for _ in range(3):
+        cluster.step("a")
+        assert cluster.nodes["a"].fencing.target is None
