@@ -10,17 +10,15 @@ def relayed_stop(service: str, election: ElectionState) -> tuple[str, str] | Non
     """Return an unreachable node whose stop of `service` a peer awaits, and that peer.
 
     Such reports are not passed on again, or two nodes would keep each other waiting. A report of
-    the peer's node process applies to all services, unless its runner names those concerned.
+    the peer's node process applies to all services, because its runner may know only some of them.
     """
     reachable = {election.me, *(peer.name for peer in election.peers)}
-    detailed = set()
     for peer in election.peers:
         for name, node in peer.payload.unstopped if peer.payload else ():
             if name == service and node not in reachable:
                 return node, peer.name
-            detailed.add((node, peer.name))
     for node, reporter in election.relayed_stops:
-        if node not in reachable and (node, reporter) not in detailed:
+        if node not in reachable:
             return node, reporter
     return None
 

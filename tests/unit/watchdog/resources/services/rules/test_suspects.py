@@ -250,3 +250,19 @@ def test_an_outdated_payload_with_many_reports_causes_only_one_fence():
     for _ in range(3):
         cluster.step("a")
         assert cluster.nodes["a"].fencing.target is None
+
+
+def test_a_runner_that_names_one_stop_does_not_hide_that_of_a_service_which_it_lacks():
+    cluster = running(service("app"), service("other"))
+    cluster.reload(service("other"), on="b")
+    cluster.cut = set("ac")
+    for name in ("app", "other"):
+        cluster.real["c", name] = "running"
+        cluster.failing.add(f"c stop {name}")
+    cluster.settle(30_000)
+    cluster.election = cluster.election._replace(relayed_stops=(("c", "b"),))
+    cluster.crash("a", "app")
+    assert "a start app" not in cluster.settle()
+    stop_the_stray(cluster)
+    cluster.election = cluster.election._replace(relayed_stops=())
+    assert cluster.settle() == ["a start app"]
