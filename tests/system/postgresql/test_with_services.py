@@ -3,6 +3,7 @@
 import os
 import signal
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import replace
 from functools import partial
@@ -14,7 +15,15 @@ from tests.nemesis import pooler
 from tests.system.operator_actions import configure, is_back, quorumdog
 from watchdog.cli.demo.lab import VIP
 
-START_TIME = "select pg_postmaster_start_time()"
+RECEIVER = "select pid from pg_stat_wal_receiver"
+WRITE_UNTIL_CANCELLED = (
+    "do $$ begin perform txid_current(), pg_sleep(60); exception when query_canceled then end $$"
+)
+WRITER = "select pid from pg_stat_activity where wait_event = 'PgSleep' and query like 'do %'"
+DRAINER = (
+    "select pid from pg_stat_activity"
+    " where query like '%xact_start%backend_xid IS NOT NULL%' and pid <> pg_backend_pid()"
+)
 POSTGRESQL = '[postgresql]\ndata = "{home}/disk/pg"\n'
 PGBOUNCER = '[service.pgbouncer]\nagent = "{home}/agent"\npid_file = "{home}/pgbouncer.pid"\n'
 POOLED = f"{VIP} port={pooler.PORT}"
@@ -107,18 +116,21 @@ def test_the_pooler_returns_when_postgresql_cannot_hand_over() -> None:
     with site(POSTGRESQL + PGBOUNCER, pooler.FENCE_OPTION) as (cluster, databases):
         first, *standbys = cluster.names
         commit_through_pooler(databases, 1)
-        # If the server writes WAL just after the freeze, it is not even shut down.
-        for row in (2, 3, 4):
-            known, started = len(steps(cluster)), databases.query(VIP, START_TIME)
-            with ExitStack() as frozen:
-                for address in map(cluster.address, standbys):
-                    pid = int(databases.query(address, "select pid from pg_stat_wal_receiver"))
-                    os.kill(pid, signal.SIGSTOP)
-                    frozen.callback(thaw, pid)
-                assert quorumdog(cluster, first, "switchover", "--wait").returncode == 1
-            commit_through_pooler(databases, row)
-            cluster.wait("the start is recorded", lambda: "started" in steps(cluster)[-1], WAIT_S)
-            if databases.query(VIP, START_TIME) != started:
-                break
+        known, primary = len(steps(cluster)), cluster.address(first)
+        receivers = [int(databases.query(cluster.address(name), RECEIVER)) for name in standbys]
+        with ThreadPoolExecutor() as pool, ExitStack() as frozen:
+            # An open write holds the switchover between its test of replication and the shutdown.
+            writer = pool.submit(databases.query, primary, WRITE_UNTIL_CANCELLED)
+            cluster.wait("the write is open", lambda: databases.query(primary, WRITER), WAIT_S)
+            switchover = pool.submit(quorumdog, cluster, first, "switchover", "--wait")
+            cluster.wait("it is awaited", lambda: databases.query(primary, DRAINER), WAIT_S)
+            for pid in receivers:
+                os.kill(pid, signal.SIGSTOP)
+                frozen.callback(thaw, pid)
+            databases.query(primary, f"select pg_cancel_backend(({WRITER}))")
+            writer.result()
+            assert switchover.result().returncode == 1
+        commit_through_pooler(databases, 2)
+        cluster.wait("the start is recorded", lambda: "started" in steps(cluster)[-1], WAIT_S)
         assert steps(cluster)[known:] == [f"{first} stopped pgbouncer server_up", *takeover(first)]
         assert databases.name_at(POOLED) == first
