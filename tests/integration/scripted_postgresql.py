@@ -29,6 +29,7 @@ def primary_row(**changes):
 def standby_row(**changes):
     """A standby's answer to a poll."""
     wal = {"received": "0/20", "replayed": "0/20", "timeline": 11, "segment_size": 16 << 20}
+    wal["page_size"] = 8192
     return _poll_row(wal | {"cluster_name": "", "streaming": False, "replay": "idle"} | changes)
 
 

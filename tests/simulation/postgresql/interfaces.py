@@ -221,8 +221,10 @@ def _standby_facts(server: PostgresServer) -> dict[str, object]:
         "replayed": text_of(instance.replayed),
         "timeline": server.data.min_recovery[0].number,
         "segment_size": SEGMENT,
+        "page_size": 8192,
         "cluster_name": "",
         "has_lowered_default": instance.replayed in instance.target.lowered,
+        "is_delay_fixed": server.is_delay_fixed,
         "streaming": bool(instance.receiver and instance.receiver.sender),
         "replay": REPLAY_STATES.get(instance.wait_event),
     }
@@ -294,7 +296,9 @@ class SimulatedReplication:
 
     async def set_apply_delay(self, session: SimulatedSession, value: str) -> None:
         """The value is in milliseconds."""
-        await self._alter_system(session, "apply_delay_ns", int(value) * MS)
+        server = session.server
+        delay_ns = server.apply_delay_ns if server.is_delay_fixed else int(value) * MS
+        await self._alter_system(session, "apply_delay_ns", delay_ns)
 
     async def configure(self, session: SimulatedSession, values: dict[str, str]) -> None:
         machine, need = local_machine(), synchronous.read(values["synchronous_standby_names"]).need
@@ -446,6 +450,7 @@ REPLACEMENTS: Final[tuple[tuple[Any, str, Any], ...]] = (
     (files, "entries", SimulatedPath.glob),
     (volumes, "fault_of", _volume_fault),
     (linked_data, "problem", lambda *_, **__: None),
+    (wal_files, "is_incomplete", lambda *_: False),
     (wal_files, "written_end", _written_end),
     (config_files, "standby_names", lambda _: local_machine().database.standby_names),
     (

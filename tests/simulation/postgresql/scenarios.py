@@ -1533,6 +1533,29 @@ def primary_is_lost_before_an_alter_role_is_polled_or_replayed(world, alpha, bet
     _expect_no_promotion(world, beta, 8 * SECOND)
 
 
+def _lose_primary_after_a_few_commits(world: PostgresWorld, primary: PostgresServer) -> None:
+    world.advance(SECOND // 2)
+    primary.machine.lose_power()
+
+
+@scenario("2w")
+def the_only_standby_is_delayed_and_hangs_in_the_archive(world, alpha, beta):
+    beta.apply_delay_ns = HOUR_NS
+    beta.instance.hangs_in_archive = beta.instance.is_replay_stuck = True
+    _lose_primary_after_a_few_commits(world, alpha)
+    world.wait_until(EXPECTATION, lambda: beta.accepts_writes, FAILOVER_NS)
+    world.advance(SECOND)
+    beta.apply_delay_ns = 0
+
+
+@scenario("2w")
+def the_only_standby_is_delayed_by_its_command_line(world, alpha, beta):
+    beta.apply_delay_ns, beta.is_delay_fixed = HOUR_NS, True
+    _lose_primary_after_a_few_commits(world, alpha)
+    world.wait_until(EXPECTATION, lambda: beta.accepts_writes, 10 * SECOND)
+    beta.apply_delay_ns = 0
+
+
 @scenario(lag_max=1 << 16)
 def restarted_primary_cannot_escalate_and_alone_has_its_timeline(world, alpha, beta, gamma):
     """The standbys lag too much to replace it, and it is killed right after each promotion."""

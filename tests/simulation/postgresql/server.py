@@ -76,6 +76,7 @@ class Instance:
     promotion_requested_ns: int | None = None
     hangs_in_archive: bool = False
     """A promotion cannot complete before the server has been restarted."""
+    is_replay_stuck: bool = False
     stop_at_ns: int | None = None
     """When the checkpoint of a fast shutdown is complete."""
     is_started_by_hand: bool = False
@@ -110,6 +111,8 @@ class PostgresServer:
         self.upstream = ""
         """The host in `primary_conninfo`; "": one that refuses connections."""
         self.apply_delay_ns = 0
+        self.is_delay_fixed = False
+        """The delay is on the command line, which overrides ALTER SYSTEM."""
         self.replay_speed = FULL_SPEED
         self.is_cut_off = False
         """Its WAL receiver gets no packets, although the daemons reach each other."""
@@ -455,6 +458,8 @@ class PostgresServer:
             return "RecoveryPause"
         if not run.is_consistent and self.data.has_standby_signal:
             run.replayed = min(run.consistent_at, run.replayed + FULL_SPEED)
+            return None
+        if run.is_replay_stuck:
             return None
         end = min(end, run.replayed + self.replay_speed)
         if self.apply_delay_ns and run.is_consistent and not is_promoting:

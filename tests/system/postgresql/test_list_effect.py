@@ -19,6 +19,7 @@ from watchdog.resources.postgresql.controller import ServerController
 from watchdog.resources.postgresql.replication import Replication
 from watchdog.resources.postgresql.rules.actions import ListTest, OverrideStandbys, Promote
 from watchdog.resources.postgresql.tasks import crash_restart
+from watchdog.resources.postgresql.tasks.archive_probe import STARTUP
 
 CHECKPOINTER = "select pid from pg_stat_activity where backend_type = 'checkpointer'"
 WAITING = "select count(*) from pg_stat_activity where wait_event = '{}'"
@@ -219,7 +220,19 @@ def test_a_promotion_finds_a_lowered_default_that_was_not_yet_replayed(make_serv
         servers.ask("a", f"set synchronous_commit = on; alter database template1 {change}")
         await standby.execute(Promote(1, ""), lambda: True)
 
+    async def promote_while_frozen(change):
+        servers.wait("b", WAITING.format("RecoveryWalStream"), "1")
+        startup = int(servers.ask("b", STARTUP))
+        os.kill(startup, signal.SIGSTOP)
+        servers.ask("a", f"set synchronous_commit = on; alter database template1 {change}")
+        asyncio.get_running_loop().call_later(0.3, os.kill, startup, signal.SIGCONT)
+        await standby.execute(Promote(1, ""), lambda: True)
+
     async def story(_):
+        with pytest.raises(ValueError, match="was lowered"):
+            await promote_while_frozen("set synchronous_commit = local")
+        reset = "alter database template1 reset all"
+        servers.ask("a", f"set synchronous_commit = remote_apply; {reset}")
         with pytest.raises(ValueError, match="was lowered"):
             await promote_after("set synchronous_commit = off")
         assert (await standby.poll()).has_lowered_default

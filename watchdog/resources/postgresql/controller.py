@@ -136,10 +136,13 @@ async def wait_for_wal(session: PgSession, data: Path, position: int, sync_s: fl
 async def replay_all(session: PgSession, data: Path, archive: ArchiveProbe) -> ServerState:
     """Return the state of a detached standby at the end of its WAL. Raises like `promote`."""
     loop, due = asyncio.get_running_loop(), 0.0
-    archive_due = loop.time() + ARCHIVE_EVERY_S
+    archive_due, wake_due = loop.time() + ARCHIVE_EVERY_S, loop.time() + WAKE_EVERY_S
     earlier = await query_state(session, data)
     while not (server := await query_state(session, data)).shows_all_wal(earlier):
         earlier = server
+        if server.replay is ReplayState.IDLE and loop.time() >= wake_due:
+            await session.ask(WAKE_STARTUP)
+            wake_due = loop.time() + WAKE_EVERY_S
         if server.replay is ReplayState.PAUSED:
             await session.ask(RESUME_REPLAY)
         if server.replay is ReplayState.BLOCKED and loop.time() >= due:

@@ -127,6 +127,9 @@ CASE WHEN pg_is_in_recovery() THEN json_build_object(
   'timeline', greatest((SELECT timeline_id FROM pg_control_checkpoint()),
                        (SELECT min_recovery_end_timeline FROM pg_control_recovery())),
   'segment_size', pg_size_bytes(current_setting('wal_segment_size')),
+  'page_size', current_setting('wal_block_size')::int,
+  'is_delay_fixed', CASE current_setting('recovery_min_apply_delay') WHEN '0' THEN false ELSE
+     (SELECT source = 'command line' FROM pg_settings WHERE name = 'recovery_min_apply_delay') END,
   'has_lowered_default', {HAS_LOWERED_DEFAULT},
   'streaming', EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming'),
   'replay', (SELECT CASE
@@ -518,7 +521,7 @@ def _decode(facts: dict[str, Any], data: Path) -> ServerState:
         )
     replayed = position_of(facts["replayed"])
     position = max(replayed, position_of(facts["received"] or "0/0"))
-    return server._replace(
+    server = server._replace(
         role=ServerRole.STANDBY,
         timeline=files.timeline_at(data, position, facts["segment_size"], facts["timeline"]),
         position=position,
@@ -527,7 +530,13 @@ def _decode(facts: dict[str, Any], data: Path) -> ServerState:
         replay=ReplayState(facts["replay"] or ReplayState.RUNNING),
         is_streaming=facts["streaming"],
         has_lowered_default=bool(facts.get("has_lowered_default")),
+        is_delay_fixed=bool(facts.get("is_delay_fixed")),
     )
+    if server.is_streaming or not server.backlog:
+        return server
+    span, sizes = range(replayed, position), (facts["segment_size"], facts["page_size"])
+    is_torn = wal_files.is_incomplete(data / "pg_wal", server.timeline, span, *sizes)
+    return server._replace(is_backlog_torn=is_torn)
 
 
 def _absent(data: Path) -> ServerState:

@@ -4,23 +4,27 @@ Each WAL page begins with its own position (`XLogPageHeaderData`). A page that h
 yet has zeros there, or in a recycled segment an earlier position. Pages are written in order, so a
 binary search finds the last one. `pg_waldump` would have to read every record instead.
 
-All functions but `read` raise OSError.
+All functions but `read` and `is_incomplete` raise OSError.
 """
 
 import os
 import re
 import struct
+import sys
 from bisect import bisect_left
 from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from watchdog.resources.postgresql.rules.control_data import FILE_HEAD, PAGE_HEAD
 from watchdog.resources.postgresql.rules.server import WalExtent
 from watchdog.resources.postgresql.rules.timelines import segment_name, segment_number
 
 HEADER: Final = struct.Struct("@8xQ4xQII")
 """The position of a page. A segment's first page also has the system identifier, the segment size
 and the page size."""
+LENGTH_SIZE: Final = 4
+"""A record begins with its length, which never spans two pages."""
 _name: Final = re.compile(r"[0-9A-F]{24}")
 
 
@@ -65,6 +69,21 @@ def read(directory: Path, timeline: int, position: int, length: int, size: int) 
         with suppress(OSError), (directory / file).open("rb", buffering=0) as opened:
             return os.pread(opened.fileno(), length, position % size)
     return b""
+
+
+def is_incomplete(directory: Path, timeline: int, span: range, size: int, page_size: int) -> bool:
+    """Return True if `span`, which follows a record, is shown to end within the next one."""
+
+    def header_size(at: int) -> int:
+        return 0 if at % page_size else PAGE_HEAD if at % size else FILE_HEAD
+
+    position = span.start + header_size(span.start)
+    length = int.from_bytes(read(directory, timeline, position, LENGTH_SIZE, size), sys.byteorder)
+    while length and position < span.stop:
+        position += header_size(position)
+        part = min(length, page_size - position % page_size)
+        position, length = position + part, length - part
+    return length > 0 or position > span.stop
 
 
 def _last_segment(directory: Path) -> _Segment | None:

@@ -229,6 +229,10 @@ class ServerState(NamedTuple):
     checkpoint. It waits for sessions to end, or cannot read its files."""
     has_lowered_default: bool = False
     """A standby has replayed a role's or database's `synchronous_commit` below `on`."""
+    is_backlog_torn: bool = False
+    """The standby does not stream, and `pg_wal` shows that its backlog is one incomplete record."""
+    is_delay_fixed: bool = False
+    """`apply_delay` is on the command line, so only `pg_promote()` overrides it."""
 
     @property
     def extent(self) -> WalExtent:
@@ -252,8 +256,8 @@ class ServerState(NamedTuple):
 
     @property
     def has_replayed_all(self) -> bool:
-        """An incomplete last record remains as a backlog."""
-        is_done = not self.backlog or self.replay is ReplayState.IDLE
+        """IDLE proves nothing: a frozen or sleeping startup process keeps its wait event."""
+        is_done = not self.backlog or self.is_backlog_torn
         return self.is_known and self.is_end_known and is_done
 
     def shows_all_wal(self, earlier: "ServerState") -> bool:

@@ -12,7 +12,7 @@ from typing import Final
 
 from watchdog.resources.postgresql.rules import actions, synchronous
 from watchdog.resources.postgresql.rules.choice import Drawback
-from watchdog.resources.postgresql.rules.machine import handover, phases, selection
+from watchdog.resources.postgresql.rules.machine import handover, phases, role_defaults, selection
 from watchdog.resources.postgresql.rules.machine.state import KeeperState
 from watchdog.resources.postgresql.rules.machine.view import KeeperView
 from watchdog.resources.postgresql.rules.server import ReplayState
@@ -86,12 +86,19 @@ def _may_acknowledge(view: KeeperView) -> bool:
     return any(name.lower() in ours for name in synchronous.read(view.policy.names).names)
 
 
+def _is_delay_in_the_way(state: KeeperState) -> bool:
+    """Stuck replay never reaches the delay, and only the promotion can free it."""
+    server = state.view.server
+    holds_up_promotion = role_defaults.await_replay(state) and not server.has_replayed_all
+    return server.replay is ReplayState.DELAYED or holds_up_promotion
+
+
 def delay_to_store(state: KeeperState) -> str:
     """Return the value of `KeeperRecord.suspended_delay`."""
     server, suspended = state.view.server, state.view.stored.suspended_delay
     if state.standby.is_delay_restored:
         return ""
-    if server.replay is ReplayState.DELAYED and urgency(state) is Urgency.REQUIRED:
+    if _is_delay_in_the_way(state) and urgency(state) is Urgency.REQUIRED:
         return server.apply_delay or suspended
     return suspended
 
@@ -104,7 +111,9 @@ def due_action(state: KeeperState) -> actions.Action | None:
     match urgency(state), server.replay:
         case Urgency.REQUIRED, ReplayState.PAUSED:
             return actions.ResumeReplay()
-        case Urgency.REQUIRED, ReplayState.DELAYED if suspended and server.apply_delay:
+        case Urgency.REQUIRED, _ if (
+            suspended and server.apply_delay and _is_delay_in_the_way(state)
+        ):
             return actions.SetApplyDelay(actions.NO_DELAY)
         case Urgency.NONE | Urgency.WANTED, _ if suspended:
             return actions.SetApplyDelay(suspended)

@@ -6,16 +6,29 @@ for an unknown time, and `lag_max_mib` rules the failover out.
 
 Usually the regular polls settle this. Otherwise the promotion does, just before `pg_promote()`: it
 must await that replay anyway, and can free it from a hung archive.
+
+An apply delay on the command line hides the backlog until the promotion. Such a standby goes by the
+primary's last report, unless that is known to be outdated.
 """
+
+from typing import Final
 
 from watchdog.resources.postgresql.rules.machine import phases
 from watchdog.resources.postgresql.rules.machine.state import KeeperState
+from watchdog.resources.postgresql.rules.synchronous import LOWERED_UNSEEN
+
+HIDDEN: Final = (
+    "recovery_min_apply_delay on the command line hides whether synchronous_commit was lowered, "
+    "so commits may be missing"
+)
 
 
-def are_lowered(state: KeeperState) -> bool:
+def refusal(state: KeeperState) -> str | None:
     """Only the end of the WAL counts, because the backlog may reset the default."""
+    if _are_hidden(state):
+        return HIDDEN if state.view.is_reached_outdated and _may_be_missed(state) else None
     is_lowered = state.polls.are_defaults_current and state.view.poll.has_lowered_default
-    return is_lowered and _may_be_missed(state)
+    return LOWERED_UNSEEN if is_lowered and _may_be_missed(state) else None
 
 
 def need_check(state: KeeperState) -> bool:
@@ -24,7 +37,7 @@ def need_check(state: KeeperState) -> bool:
     if detached is None or detached.epoch != view.epoch:
         return False  # the successor in a switchover has every commit
     is_settled = state.polls.are_defaults_current and not view.poll.has_lowered_default
-    return not is_settled and _may_be_missed(state)
+    return not (is_settled or _are_hidden(state)) and _may_be_missed(state)
 
 
 def await_replay(state: KeeperState) -> bool:
@@ -32,6 +45,10 @@ def await_replay(state: KeeperState) -> bool:
     server = state.view.server
     is_hindered = server.has_lowered_default or bool(server.apply_delay)
     return is_hindered and isinstance(state.phase, phases.Chosen) and need_check(state)
+
+
+def _are_hidden(state: KeeperState) -> bool:
+    return state.view.server.is_delay_fixed and not state.view.server.has_replayed_all
 
 
 def _may_be_missed(state: KeeperState) -> bool:

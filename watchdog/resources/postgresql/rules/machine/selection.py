@@ -218,8 +218,8 @@ def _choice_among(
             last = last._replace(position=max(last.position, chosen.transfer[0].position))
         without = choose(working, last, view.config.members, view.config.lag_max)
         chosen = without if without.node else chosen
-    if chosen.node == view.node and role_defaults.are_lowered(state):
-        why = f"waits for {record.node}: {synchronous.LOWERED_UNSEEN}"
+    if chosen.node == view.node and (refusal := role_defaults.refusal(state)):
+        why = f"waits for {record.node}: {refusal}"
         return CandidateChoice(None, f"{why}. To accept that, run {pair_proof.ACCEPT_LOSS} here")
     if chosen.node not in (None, record.node) and (unlocked := _unlock_blocker(state, record)):
         return CandidateChoice(None, unlocked.text)

@@ -27,7 +27,10 @@ from watchdog.resources.postgresql.rules.synchronous import CommitPolicy
 LIMITED = {"stored": SYNCHRONOUS, "lag_max": 1 << 30}
 LOWERED = STANDBY._replace(has_lowered_default=True)
 BEHIND = STANDBY._replace(backlog=1, replay=ReplayState.RUNNING)
-TORN = STANDBY._replace(backlog=1)
+FROZEN = STANDBY._replace(backlog=1)
+TORN = FROZEN._replace(is_backlog_torn=True)
+FIXED = BEHIND._replace(apply_delay="default", is_delay_fixed=True)
+ALL_DELAYED = {"server": FIXED, "c": answered("c", profile={"drawbacks": Drawback.DELAYED})}
 RESTARTED = STANDBY._replace(is_end_known=False)
 LOCAL = STANDBY._replace(policy=CommitPolicy(waits=False))
 
@@ -41,6 +44,8 @@ LOCAL = STANDBY._replace(policy=CommitPolicy(waits=False))
     loss_is_accepted=({"may_lose": RECORD}, "b"),
     backlog_may_reset_it=({"polls": {"are_defaults_current": False}}, "b"),
     another_standby_has_more=({"c": answered("c", POSITION + 1)}, "c"),
+    fixed_delay=(ALL_DELAYED, "b"),
+    fixed_delay_and_silent_keeper=({**ALL_DELAYED, "is_reached_outdated": True}, None),
     own_setting_of_the_standby=({"server": LOCAL, "is_reached_outdated": True}, "b"),
 )
 def test_an_unreported_lower_default_makes_the_failover_wait(changes, node):
@@ -54,7 +59,8 @@ def test_an_unreported_lower_default_makes_the_failover_wait(changes, node):
     snapshot_may_be_older=({}, [STANDBY], True),
     more_has_arrived=({}, [STANDBY._replace(position=POSITION - 1), STANDBY], True),
     end_is_unknown=({}, [RESTARTED, RESTARTED], True),
-    only_seemed_idle=({}, [TORN, STANDBY], True),
+    only_seemed_idle=({}, [FROZEN, STANDBY], True),
+    frozen_while_idle=({}, [FROZEN, FROZEN], True),
     lowered=({}, [STANDBY, LOWERED], True),
     replayed=({}, [STANDBY, STANDBY], False),
     incomplete_last_record=({}, [TORN, TORN], False),
@@ -74,6 +80,7 @@ def test_a_switchover_needs_no_check():
     ("server", "begins"),
     replaying=(BEHIND, True),
     delayed=(BEHIND._replace(apply_delay="1h"), False),
+    delayed_by_the_command_line=(FIXED, True),
     lowered_so_far=(BEHIND._replace(has_lowered_default=True), False),
 )
 def test_a_promotion_begins_only_if_its_check_can_pass(server, begins):
