@@ -1552,6 +1552,8 @@ def the_only_standby_is_delayed_and_hangs_in_the_archive(world, alpha, beta):
 def the_only_standby_is_delayed_by_its_command_line(world, alpha, beta):
     beta.apply_delay_ns, beta.is_delay_fixed = HOUR_NS, True
     _lose_primary_after_a_few_commits(world, alpha)
+    _expect_no_promotion(world, beta, 8 * SECOND)
+    beta.apply_delay_ns = 10 * SECOND  # as if the hour were nearly over
     world.wait_until(EXPECTATION, lambda: beta.accepts_writes, 10 * SECOND)
     beta.apply_delay_ns = 0
 

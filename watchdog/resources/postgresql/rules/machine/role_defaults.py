@@ -7,8 +7,7 @@ for an unknown time, and `lag_max_mib` rules the failover out.
 Usually the regular polls settle this. Otherwise the promotion does, just before `pg_promote()`: it
 must await that replay anyway, and can free it from a hung archive.
 
-An apply delay on the command line hides the backlog until the promotion. Such a standby goes by the
-primary's last report, unless that is known to be outdated.
+An apply delay on the command line hides the backlog until the promotion, so such a standby waits.
 """
 
 from typing import Final
@@ -26,7 +25,7 @@ HIDDEN: Final = (
 def refusal(state: KeeperState) -> str | None:
     """Only the end of the WAL counts, because the backlog may reset the default."""
     if _are_hidden(state):
-        return HIDDEN if state.view.is_reached_outdated and _may_be_missed(state) else None
+        return HIDDEN if _may_be_missed(state) else None
     is_lowered = state.polls.are_defaults_current and state.view.poll.has_lowered_default
     return LOWERED_UNSEEN if is_lowered and _may_be_missed(state) else None
 
@@ -37,7 +36,7 @@ def need_check(state: KeeperState) -> bool:
     if detached is None or detached.epoch != view.epoch:
         return False  # the successor in a switchover has every commit
     is_settled = state.polls.are_defaults_current and not view.poll.has_lowered_default
-    return not (is_settled or _are_hidden(state)) and _may_be_missed(state)
+    return not is_settled and _may_be_missed(state)
 
 
 def await_replay(state: KeeperState) -> bool:

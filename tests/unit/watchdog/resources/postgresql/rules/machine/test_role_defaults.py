@@ -44,7 +44,8 @@ LOCAL = STANDBY._replace(policy=CommitPolicy(waits=False))
     loss_is_accepted=({"may_lose": RECORD}, "b"),
     backlog_may_reset_it=({"polls": {"are_defaults_current": False}}, "b"),
     another_standby_has_more=({"c": answered("c", POSITION + 1)}, "c"),
-    fixed_delay=(ALL_DELAYED, "b"),
+    fixed_delay=(ALL_DELAYED, None),
+    fixed_delay_and_accepted_loss=({**ALL_DELAYED, "may_lose": RECORD}, "b"),
     fixed_delay_and_silent_keeper=({**ALL_DELAYED, "is_reached_outdated": True}, None),
     own_setting_of_the_standby=({"server": LOCAL, "is_reached_outdated": True}, "b"),
 )
@@ -80,7 +81,7 @@ def test_a_switchover_needs_no_check():
     ("server", "begins"),
     replaying=(BEHIND, True),
     delayed=(BEHIND._replace(apply_delay="1h"), False),
-    delayed_by_the_command_line=(FIXED, True),
+    delayed_by_the_command_line=(FIXED, False),
     lowered_so_far=(BEHIND._replace(has_lowered_default=True), False),
 )
 def test_a_promotion_begins_only_if_its_check_can_pass(server, begins):
