@@ -89,4 +89,6 @@ def test_a_promotion_begins_only_if_its_check_can_pass(server, begins):
     state = polled(elected(**LIMITED, server=server, c=delayed), server)
     state = step(state, events.Saved(storage.wanted_record(state)))
     assert isinstance(state.phase, phases.Registering) == begins
-    assert isinstance(polled(state, STANDBY, STANDBY).phase, phases.Registering)
+    state = polled(state, STANDBY, STANDBY)
+    state = step(state, events.Saved(storage.wanted_record(state)))
+    assert isinstance(state.phase, phases.Registering)
