@@ -1533,6 +1533,19 @@ def primary_is_lost_before_an_alter_role_is_polled_or_replayed(world, alpha, bet
     _expect_no_promotion(world, beta, 8 * SECOND)
 
 
+@scenario("2w")
+def replay_hangs_after_an_alter_role_that_was_not_polled(world, alpha, beta):
+    alpha.machine.keeper.loop.is_frozen = True
+    timeline, position = alpha.flush_position
+    timeline.lowered = range(position + RECORD, 1 << 62)
+    world.advance(SECOND // 2)
+    beta.instance.hangs_in_archive = beta.instance.is_replay_stuck = True
+    _lose_primary_after_a_few_commits(world, alpha)
+    _expect_refusal(world, beta, "--accept-loss")
+    beta.machine.keeper.accept_loss()
+    world.wait_until(EXPECTATION, lambda: beta.accepts_writes, FAILOVER_NS)
+
+
 def _lose_primary_after_a_few_commits(world: PostgresWorld, primary: PostgresServer) -> None:
     world.advance(SECOND // 2)
     primary.machine.lose_power()

@@ -1,9 +1,17 @@
 """Decides whether this node may be the coordinator. The election deposes one that may not."""
 
-from watchdog.resources.postgresql.rules.machine import disks, handover, phases, selection
+from watchdog.resources.postgresql.rules.machine import (
+    disks,
+    handover,
+    phases,
+    role_defaults,
+    selection,
+)
+from watchdog.resources.postgresql.rules.machine.pair_proof import ACCEPT_LOSS
 from watchdog.resources.postgresql.rules.machine.state import KeeperState
 from watchdog.resources.postgresql.rules.machine.view import Blocker, KeeperView
 from watchdog.resources.postgresql.rules.server import PrimaryRecord, conflict, is_fork, is_same
+from watchdog.resources.postgresql.rules.synchronous import LOWERED_UNSEEN
 
 
 def blocker(state: KeeperState) -> Blocker | None:
@@ -110,4 +118,7 @@ def _failover_blocker(state: KeeperState, record: PrimaryRecord) -> Blocker | No
         return Blocker(f"a standby, and that of {choice.node} is chosen: {choice.why}")
     if not view.server.has_caught_up:  # a long replay would outlast the election's time limit
         return Blocker("a standby that is replaying its WAL to be promoted")
+    if role_defaults.are_lowered_so_far(state):
+        why = f"a standby that is replaying its WAL, in which {LOWERED_UNSEEN}"
+        return Blocker(f"{why}. To accept that, run {ACCEPT_LOSS} here")
     return None

@@ -30,6 +30,14 @@ def refusal(state: KeeperState) -> str | None:
     return LOWERED_UNSEEN if is_lowered and _may_be_missed(state) else None
 
 
+def are_lowered_so_far(state: KeeperState) -> bool:
+    """Such a standby stays chosen, so that its replay continues, but it must not lead.
+
+    Its replay may be stuck, and `takeover` is refused while there is a coordinator.
+    """
+    return state.view.server.has_lowered_default and _may_be_missed(state)
+
+
 def need_check(state: KeeperState) -> bool:
     """Return True if a promotion must read the defaults at the end of the local WAL."""
     view, detached = state.view, state.standby.detached
