@@ -1064,8 +1064,10 @@ def a_node_is_stopped_while_it_promotes(world, alpha, *standbys):
 # --- two nodes
 
 
-def _expect_refusal(world: PostgresWorld, server: PostgresServer, command: str) -> None:
-    world.advance(FAILOVER_NS)
+def _expect_refusal(
+    world: PostgresWorld, server: PostgresServer, command: str, after_ns: int = FAILOVER_NS
+) -> None:
+    world.advance(after_ns)
     reason = server.machine.keeper.ineligibility
     if server.accepts_writes or command not in reason:
         raise Violation(EXPECTATION, f"{server.name} does not ask for {command}: {reason}")
@@ -1541,7 +1543,7 @@ def replay_hangs_after_an_alter_role_that_was_not_polled(world, alpha, beta):
     world.advance(SECOND // 2)
     beta.instance.hangs_in_archive = beta.instance.is_replay_stuck = True
     _lose_primary_after_a_few_commits(world, alpha)
-    _expect_refusal(world, beta, "--accept-loss")
+    _expect_refusal(world, beta, "--accept-loss` here", 8 * SECOND)
     beta.machine.keeper.accept_loss()
     world.wait_until(EXPECTATION, lambda: beta.accepts_writes, FAILOVER_NS)
 
@@ -1565,7 +1567,7 @@ def the_only_standby_is_delayed_and_hangs_in_the_archive(world, alpha, beta):
 def the_only_standby_is_delayed_by_its_command_line(world, alpha, beta):
     beta.apply_delay_ns, beta.is_delay_fixed = HOUR_NS, True
     _lose_primary_after_a_few_commits(world, alpha)
-    _expect_no_promotion(world, beta, 8 * SECOND)
+    _expect_refusal(world, beta, "--accept-loss` here", 8 * SECOND)
     beta.apply_delay_ns = 10 * SECOND  # as if the hour were nearly over
     world.wait_until(EXPECTATION, lambda: beta.accepts_writes, 10 * SECOND)
     beta.apply_delay_ns = 0

@@ -16,10 +16,7 @@ from watchdog.resources.postgresql.rules.machine import phases
 from watchdog.resources.postgresql.rules.machine.state import KeeperState
 from watchdog.resources.postgresql.rules.synchronous import LOWERED_UNSEEN
 
-HIDDEN: Final = (
-    "recovery_min_apply_delay on the command line hides whether synchronous_commit was lowered, "
-    "so commits may be missing"
-)
+HIDDEN: Final = "a command-line recovery_min_apply_delay hides whether commits are missing"
 
 
 def refusal(state: KeeperState) -> str | None:
