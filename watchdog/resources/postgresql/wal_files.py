@@ -25,6 +25,8 @@ HEADER: Final = struct.Struct("@8xQ4xQII")
 and the page size."""
 LENGTH_SIZE: Final = 4
 """A record begins with its length, which never spans two pages."""
+REMAINDER_AT: Final = 16
+"""The offset of `xlp_rem_len`: how much is left of a record that began on an earlier page."""
 _name: Final = re.compile(r"[0-9A-F]{24}")
 
 
@@ -72,14 +74,23 @@ def read(directory: Path, timeline: int, position: int, length: int, size: int) 
 
 
 def is_incomplete(directory: Path, timeline: int, span: range, size: int, page_size: int) -> bool:
-    """Return True if `span`, which follows a record, is shown to end within the next one."""
+    """Return True if `span`, which follows a record, is shown to end within the next one.
+
+    The last page must still continue it: after a crash, new records replace its missing part.
+    """
+
+    def length_at(at: int) -> int:
+        return int.from_bytes(read(directory, timeline, at, LENGTH_SIZE, size), sys.byteorder)
 
     def header_size(at: int) -> int:
         return 0 if at % page_size else PAGE_HEAD if at % size else FILE_HEAD
 
     position = span.start + header_size(span.start)
-    length = int.from_bytes(read(directory, timeline, position, LENGTH_SIZE, size), sys.byteorder)
+    length = length_at(position)
+    last_page = (span.stop - PAGE_HEAD) // page_size * page_size
     while length and position < span.stop:
+        if position == last_page and length_at(position + REMAINDER_AT) != length:
+            return False
         position += header_size(position)
         part = min(length, page_size - position % page_size)
         position, length = position + part, length - part
