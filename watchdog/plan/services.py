@@ -7,7 +7,7 @@ from typing import Annotated, ClassVar, Final, Literal, NamedTuple
 
 from watchdog.plan.codec import INLINE, LIVE, LOCAL, PlainOption
 
-AgentKind = Literal["ocf", "lsb", "systemd", "program"]
+AgentKind = Literal["ocf", "lsb", "systemd", "program", "builtin"]
 Where = Literal["coordinator", "everywhere", "promoted"]
 """Where a service runs. `promoted` means on every node, and promoted on the coordinator."""
 BEYOND_KILL: Final = {
@@ -22,7 +22,7 @@ BEYOND_KILL: Final = {
 }
 """OCF agents whose resource survives killing their processes, by the kind of resource."""
 LAG_UNITS: Final = {"redis": "bytes", "mariadb": "transactions", "mysql": "transactions"}
-"""The OCF agents whose replication lag can be measured, with its unit."""
+"""The engines whose replication lag can be measured, with its unit."""
 CATCH_UP_MS: Final = 5_000
 """How long a replica may take to catch up, in each phase of a handover."""
 CATCH_UP_AT_STOP_MS: Final = 30_000
@@ -46,7 +46,7 @@ class ServicePlan:
     """The agent's name, as written in the configuration file."""
     kind: AgentKind
     target: str
-    """The agent's executable, or the name of the systemd unit."""
+    """The agent's executable, the name of the systemd unit, or the engine of a built-in agent."""
     params: Mapping[str, str] = field(default_factory=dict, repr=False)
     secrets: tuple[str, ...] = ()
     """Names of the parameters whose values are never shown."""
@@ -94,22 +94,29 @@ class ServicePlan:
     @property
     def beyond_kill(self) -> str:
         """What survives a kill of the service's processes, such as "a container"; "" if nothing."""
-        name = self.target.rpartition("/")[2] if self.kind == "ocf" else ""
-        return next((what for what, agents in BEYOND_KILL.items() if name in agents), "")
+        return next((what for what, agents in BEYOND_KILL.items() if self.engine in agents), "")
+
+    @property
+    def is_builtin(self) -> bool:
+        return self.kind == "builtin"
+
+    @property
+    def engine(self) -> str:
+        """The kind of server, such as "redis", with a built-in or an OCF agent; otherwise ""."""
+        return self.target.rpartition("/")[2] if self.kind in ("ocf", "builtin") else ""
 
     @property
     def is_redis(self) -> bool:
-        return self.target.endswith("/redis")
+        return self.engine == "redis"
 
     @property
     def is_drbd(self) -> bool:
-        return self.kind == "ocf" and self.target.endswith("/drbd")
+        return self.engine == "drbd"
 
     @property
     def lag_unit(self) -> str:
         """The unit of the service's replication lag; "" if that cannot be measured."""
-        is_replicated = self.kind == "ocf" and self.where == "promoted"
-        return LAG_UNITS.get(self.target.rpartition("/")[2], "") if is_replicated else ""
+        return LAG_UNITS.get(self.engine, "") if self.where == "promoted" else ""
 
     @property
     def stamp_dir(self) -> str:

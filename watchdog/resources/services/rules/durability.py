@@ -56,7 +56,7 @@ def _of_redis(values: Mapping[str, str]) -> Iterator[UnsafeSetting]:
 def _of_mariadb(plan: ServicePlan, values: Mapping[str, str]) -> Iterator[UnsafeSetting]:
     if values.get("sync_binlog", "1") != "1":
         yield UnsafeSetting(POWER, "sync_binlog = 1")
-    is_semi_sync = plan.target.endswith("/mariadb")
+    is_semi_sync = plan.engine == "mariadb"
     flush = "3" if is_semi_sync else "1"  # its crash recovery rolls back what is only prepared
     if values.get("innodb_flush_log_at_trx_commit", flush) not in (flush, "3"):
         yield UnsafeSetting(POWER, f"innodb_flush_log_at_trx_commit = {flush}")
