@@ -23,7 +23,7 @@ from watchdog.resources.services.rules.durability import SEMI_SYNC_AT_START, uns
     ],
 )
 def test_the_proposed_value_is_safe(agent, name, unsafe, safe):
-    plan = service("db", target=f"/{agent}")
+    plan = service("db", kind="ocf", target=f"/{agent}")
     (found,) = unsafe_settings(plan, {name: unsafe})
     assert found.correction.replace(" =", "") == f"{name} {safe}"
     assert not unsafe_settings(plan, {name: safe})
@@ -31,7 +31,7 @@ def test_the_proposed_value_is_safe(agent, name, unsafe, safe):
 
 @pytest.mark.parametrize("agent", ["mysql", "mariadb"])
 def test_init_rpl_role_is_unsafe_only_with_the_mysql_agent(agent):
-    planner = running(service("db", target=f"/{agent}")).nodes["a"]
+    planner = running(service("db", kind="ocf", target=f"/{agent}")).nodes["a"]
     db = planner.services["db"]
     planner.apply("db", events.SettingsRead(unsafe_settings(db.plan, {"Rpl_status": "IDLE_SLAVE"})))
     alarm = {"SERVICE_SETTINGS": "db can lose writes in a crash; set `init_rpl_role = MASTER`"}
@@ -40,5 +40,5 @@ def test_init_rpl_role_is_unsafe_only_with_the_mysql_agent(agent):
 
 @pytest.mark.parametrize(("agent", "count"), [("mysql", 1), ("mariadb", 0)])
 def test_starting_as_a_semi_synchronous_replica_is_unsafe_only_with_the_mysql_agent(agent, count):
-    plan = service("db", target=f"/{agent}")
+    plan = service("db", kind="ocf", target=f"/{agent}")
     assert len(unsafe_settings(plan, {SEMI_SYNC_AT_START: "ON"})) == count
