@@ -26,7 +26,7 @@ unexport PYTHONDONTWRITEBYTECODE
 SHELL_FILES := $(shell grep -lE "^.!/bin/(ba)?sh" scripts/* packaging/* packaging/*/* .ci/* \
 	tests/*/*.sh watchdog/resources/agents/*.sh 2>/dev/null)
 
-.PHONY: help setup demo test newcomers long all check slow fix sim golden planted system boot kernels databases fuzz nemesis \
+.PHONY: help setup demo test newcomers long all check slow fix sim golden planted system boot kernels databases servers fuzz nemesis \
 	bench delays cover install uninstall deb rpm packages soak mutate docs extended repeat
 .DEFAULT_GOAL := help
 # Targets run one at a time, even with -j. Only the parts of `check` and `test` run in parallel.
@@ -234,6 +234,16 @@ databases: $(STAMP) ## the PostgreSQL tests on VERSIONS="13 15 17 18" (as root; 
 		echo "PostgreSQL $$version"; export POSTGRESQL=$(CACHE)/postgresql-$$version; \
 		sh tests/system/install_postgresql.sh $$POSTGRESQL $$version; \
 		$(PY) -m tests.system --fast-start -m "$(or $(MARKER),postgresql)" $(ARGS); \
+	done
+
+SERVERS ?= $(shell $(PY) -c 'from tests.suites.plans import SERVERS; print(*SERVERS)')
+
+servers: $(STAMP) ## the tests of Redis, Valkey, MariaDB and MySQL on each version, or on SERVERS="redis-6.2" (as root; needs micromamba)
+	@sh packaging/prerequisites.sh $(PYTHON) network system agents services servers
+	@set -e; for server in $(SERVERS); do \
+		echo "$$server"; marker=$${server%-*}; [ $$marker != valkey ] || marker=redis; \
+		sh tests/system/with_server.sh $$server \
+			$(PY) -m tests.system --fast-start --only tests/system/services -m $$marker $(ARGS); \
 	done
 
 # What `long` and `databases` would install between their tests. .ci/run makes these in parallel.

@@ -124,6 +124,12 @@ for group in "$@"; do
         need /usr/sbin/bird bird2
         need /usr/lib/frr/bgpd frr
         ;;
+    servers)
+        need mmdebstrap mmdebstrap
+        need patchelf patchelf
+        [ -e /usr/share/keyrings/debian-archive-keyring.gpg ] ||
+            missing="$missing debian-archive-keyring"
+        ;;
     services)
         # For `make boot`, and `make nemesis ARGS="--service NAME"`.
         need /usr/sbin/mariadbd mariadb-server

@@ -7,6 +7,10 @@ from tests.mutation.rule_sets import RULE_SETS
 from tests.suites.suite import Mode, Suite
 
 POSTGRESQL: Final = (13, 15, 17, 18)
+SERVERS: Final = (
+    *("redis-6.2", "redis-7.0", "redis-8", "valkey-8.1", "valkey-9"),
+    *("mariadb-10.11", "mariadb-11.8", "mysql-8.0", "mysql-8.4"),
+)
 SYSTEM_SHARDS: Final = 3
 OMIT: Final = "OMIT='mypy unit-1 scenarios simulation'"
 """These parts cannot depend on privileges."""
@@ -79,6 +83,7 @@ EXTENDED: Final = (
         Suite(f"databases-{major}", f"make databases VERSIONS={major}", pytest_runs=1)
         for major in POSTGRESQL
     ),
+    *(Suite(f"servers-{name}", f"make servers SERVERS={name}", pytest_runs=1) for name in SERVERS),
     Suite("sim-mixed", "make sim HOURS=100"),
     *(
         Suite(f"sim-{kind}", f"make sim HOURS=20 ARGS=--{kind}")
