@@ -52,7 +52,7 @@ SPAWNERS = {
     "watchdog/cli/setup/unit.py": "asks systemd for the restrictions of the daemon's unit",
     "watchdog/cli/demo/": "the demo's nodes and namespaces",
     "watchdog/resources/services/launcher.py": "systemd-run, to leave the unit",
-    "watchdog/resources/services/mariadb.py": "a client that stays connected",
+    "watchdog/resources/services/mariadb_session.py": "a client that stays connected",
     "watchdog/resources/postgresql/files.py": "pg_controldata",
     "watchdog/resources/postgresql/trial_start.py": "postgres -C",
     "watchdog/resources/postgresql/admin/": "PostgreSQL's programs and systemctl",

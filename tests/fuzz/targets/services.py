@@ -13,7 +13,7 @@ from watchdog.quorum import Weights
 from watchdog.resources.agents import calls, metadata
 from watchdog.resources.agents.calls import StatusText
 from watchdog.resources.agents.systemd import unit_cgroup, unit_properties
-from watchdog.resources.services import mariadb
+from watchdog.resources.services import mariadb, mariadb_session
 from watchdog.resources.services.rules import payload, summary
 from watchdog.resources.services.rules.planner import ServicePlanner
 from watchdog.resources.services.rules.state import ServiceState
@@ -162,7 +162,7 @@ def mariadb_replies():
     def judge(data):
         for plain, escaped in ((b"\\", rb"\\"), (b"\t", rb"\t"), (b"\n", rb"\n"), (b"\0", rb"\0")):
             data = data.replace(plain, escaped)
-        status = mariadb.columns_of(b"Relay_Log_Pos\tRelay_Log_File\n4\t%b\n" % data)
+        status = mariadb_session.columns_of(b"Relay_Log_Pos\tRelay_Log_File\n4\t%b\n" % data)
         assert status.keys() == {"Relay_Log_Pos", "Relay_Log_File"}
         statement = mariadb.relay_options(status)
         assert SQL_STRING.sub("?", statement) == "RELAY_LOG_FILE = ?, RELAY_LOG_POS = 4"

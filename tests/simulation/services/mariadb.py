@@ -56,6 +56,11 @@ class Mariadb(Server):
     def respond_to(self, statements: str) -> dict[str, str]:
         if statements == client.STATUS:
             return self._status()
+        if statements == client.HEALTH:
+            return {}
+        if statements == "UNLOCK TABLES":
+            self.end_session()
+            return {}
         if statements == client.TABLES:
             return {"count": str(int(bool(self.data.written)))}
         if "AS names" in statements:

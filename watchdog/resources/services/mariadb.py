@@ -1,22 +1,18 @@
-"""Reads MariaDB's GTIDs, blocks its writes for a handover, and has its relay log applied.
-
-The server is reached with the socket and the account that its OCF agent uses.
-"""
+"""Reads MariaDB's GTIDs and health, blocks its writes, and has its relay log applied."""
 
 import asyncio
 import contextlib
 import hashlib
 import os
 import re
-from asyncio.subprocess import PIPE, Process
 from collections.abc import Collection, Mapping
 from pathlib import Path
 from typing import Final
 
-from lifecheck.probes import outcomes
 from watchdog.plan.services import ServicePlan
-from watchdog.resources.agents.calls import ENVIRONMENT
+from watchdog.resources.services.mariadb_session import MariadbSession, SqlError, literal
 from watchdog.resources.services.rules import durability
+from watchdog.resources.services.rules.health import Health
 from watchdog.resources.services.rules.state import (
     FileExtent,
     Position,
@@ -31,8 +27,10 @@ LOCK_WAIT_S: Final = 4
 COMMIT_WAIT_S: Final = 2
 RETRY_MS: Final = 5_000
 """The interval at which an SQL thread that stops with an error is started again."""
-MARIADB_REPLY_SIZE_MAX: Final = 1 << 20
-END: Final = b"end_of_reply\n1\n"
+DISCONNECTED: Final = (0, 1927, 2006, 2013, 2026, 4031)
+"""The errors of a session that was ended while it was idle, as by an OCF agent's demotion."""
+FREE_SIZE_MIN: Final = 256 << 10
+"""XFS still reports a few free blocks when it refuses writes."""
 GTID: Final = re.compile(r"(\d{1,10}-\d{1,10})-(\d{1,20})")
 THREADS: Final = "FROM information_schema.processlist WHERE"
 APPLIERS: Final = "command IN ('Slave_SQL', 'Slave_worker')"
@@ -43,6 +41,10 @@ SELECT @@gtid_binlog_pos AS written, CONCAT(@@gtid_binlog_state, ',', @@gtid_sla
   @@server_id AS server_id, @@server_id /*M!100600 * 0 */ AS skipped_id;
 SELECT COUNT(*) AS busy {THREADS} {APPLIERS} AND state NOT RLIKE 'read all relay|for work from';
 SELECT state AS obstacle {THREADS} {APPLIERS} AND state RLIKE 'lock|DELAY' LIMIT 1"""
+HEALTH: Final = f"""SELECT HEX(@@datadir) AS data_dir, HEX(IFNULL(@@log_bin_basename, '')) AS log,
+  @@max_connections AS most, SUM(user NOT IN ('system user', 'event_scheduler')) AS connected,
+  SUM(state = 'Waiting for someone to free space') AND SUM(state = 'Commit') AS lacks_space
+  /*M! , @@gtid_binlog_pos AS written */ {THREADS} TRUE"""
 USER_TABLES: Final = """FROM information_schema.tables
   WHERE table_schema NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')"""
 TABLES: Final = f"SELECT COUNT(*) AS count {USER_TABLES}"
@@ -66,7 +68,7 @@ CONFIRMED: Final = "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_master_yes_tx'"
 SEMI_SYNC_LINKS: Final = "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_master_clients'"
 CONNECTED: Final = "SHOW GLOBAL STATUS LIKE 'Threads_connected'"
 CONNECTIONS_MAX: Final = 100_000
-REPLICAS: Final = "command = 'Binlog Dump' AND user = SUBSTRING_INDEX(USER(), '@', 1)"
+REPLICAS: Final = "command = 'Binlog Dump' AND user = {}"
 """The process list has no server IDs, so only the account tells replicas from other readers."""
 TABLES_PERIOD_MS: Final = 10_000
 FEW_TABLES: Final = 100
@@ -111,13 +113,15 @@ class MariadbServer:
         self.source = ""
         """The host that it replicated from at the last sample; "" unless both threads worked."""
         self._params = plan.params
-        self._client: Process | None = None
+        self._session = MariadbSession(plan)
+        self._obstacle: tuple[Health, str | None] | None = None
+        """What held up commits at the last call of `health`, and how far they had come."""
         self._has_lock = False
         self._retry_ms = self._count_ms = self._tables = 0
         self._limit = RaisedLimit(limit_file)
 
     async def sample(self) -> ReplicationSample:
-        status = await self._read(STATUS)
+        status = await self.query(STATUS)
         sample = sample_of(status)
         is_replicating = sample.is_receiving and not (sample.is_detached or sample.is_stopped)
         self.source = status.get("Master_Host", "") if is_replicating else ""
@@ -131,8 +135,29 @@ class MariadbServer:
             self._count_ms = clock.now_ms() + TABLES_PERIOD_MS
         return sample._replace(tables=self._tables, is_empty=not self._tables)
 
+    async def health(self) -> Health:
+        """Find out whether a client could commit, without writing anything.
+
+        Commits count as held only if none has ended since the previous call. Under load some always
+        wait for the replica, and a query can wait for space in `tmpdir` without holding up others.
+        """
+        row = await self.query(HEALTH)
+        data, log = (os.fsdecode(bytes.fromhex(row.get(x, ""))) for x in ("data_dir", "log"))
+        directories = {data, log.rpartition("/")[0]} - {""}
+        if directories and await asyncio.to_thread(any, map(_is_unwritable, directories)):
+            return Health.CANNOT_PERSIST
+        before, self._obstacle = self._obstacle, None
+        if await self.has_waiting_commits():
+            self._obstacle = Health.AWAITS_REPLICA, (await self.query(CONFIRMED)).get("Value")
+        elif row.get("lacks_space") == "1" and "written" in row:  # for example at a quota
+            self._obstacle = Health.CANNOT_PERSIST, row["written"]
+        if before and before == self._obstacle:
+            return before[0]
+        is_full = int(row.get("connected", 0)) >= int(row.get("most", CONNECTIONS_MAX))
+        return Health.TOO_MANY_CLIENTS if is_full else Health.SERVING
+
     async def has_waiting_commits(self) -> bool:
-        return (await self._read(WAITING)).get("Value", "0") != "0"
+        return (await self.query(WAITING)).get("Value", "0") != "0"
 
     async def admit_replica(self, hosts: Collection[str]) -> None:
         """Prepare this primary for a replica that starts, whose name and address are `hosts`.
@@ -147,9 +172,10 @@ class MariadbServer:
         """
         names = "|".join(map(re.escape, hosts))
         pattern = f"^({names})[.:]".encode().hex()
-        stale = f"{REPLICAS} AND host RLIKE _utf8 x'{pattern}'"
-        if (await self._read(SEMI_SYNC_LINKS)).get("Value") != "0":
-            await self._read(KILL.format(stale))
+        user = literal(self._params.get("replication_user", "root"))
+        stale = f"{REPLICAS.format(user)} AND host RLIKE _utf8 x'{pattern}'"
+        if (await self.query(SEMI_SYNC_LINKS)).get("Value") != "0":
+            await self.query(KILL.format(stale))
         if await self.has_waiting_commits():
             usual, connected = await self._usual_limit(), await self._query(CONNECTED)
             self._limit.store(usual, min(usual + int(connected["Value"]), CONNECTIONS_MAX))
@@ -164,7 +190,7 @@ class MariadbServer:
         """Return True if commits that wait for a replica keep the server from turning read-only."""
         if self._has_lock:
             return False
-        confirmed = await self._read(CONFIRMED)
+        confirmed = await self.query(CONFIRMED)
         try:
             await self._query(f"SET lock_wait_timeout = {COMMIT_WAIT_S}; SET GLOBAL read_only = ON")
         except OSError:
@@ -194,7 +220,7 @@ class MariadbServer:
 
     async def extent(self) -> FileExtent:
         """Return the durable end of InnoDB's log. Unlike a GTID, crash recovery never lowers it."""
-        value = (await self._read(FLUSHED)).get("Value", "")
+        value = (await self.query(FLUSHED)).get("Value", "")
         return FileExtent(1, int(value)) if value.isdecimal() else FileExtent()
 
     async def settings(self) -> dict[str, str]:
@@ -221,7 +247,15 @@ class MariadbServer:
         await self._query(f"SET GLOBAL read_only = ON; {KILL.format(CLIENTS)}")
 
     async def unblock_writes(self) -> None:
-        self.close()
+        if self._has_lock:
+            try:
+                await self._query("UNLOCK TABLES")
+            except asyncio.CancelledError:  # the statement may not have had its turn
+                self.close()
+                raise
+            except OSError:
+                self.close()
+            self._has_lock = False
 
     async def apply_relay_log(self) -> None:
         """Stop receiving, and end replication once the relay log is applied. Call repeatedly.
@@ -229,7 +263,7 @@ class MariadbServer:
         This cannot be left to the OCF agent, which ignores a stopped SQL thread, and does not wait
         for parallel workers.
         """
-        status = await self._read(STATUS)
+        status = await self.query(STATUS)
         if not sample_of(status).has_relay_log:
             return
         is_stopped = status["Slave_SQL_Running"] == "No"
@@ -248,84 +282,35 @@ class MariadbServer:
         await self._query(f"{KILL.format(APPLIERS)}; STOP SLAVE; RESET SLAVE ALL")
 
     def close(self) -> None:
-        client, self._client, self._has_lock = self._client, None, False
-        self._count_ms = 0
-        if client is not None and client.stdin is not None:
-            client.stdin.close()
-            with contextlib.suppress(ProcessLookupError):
-                client.terminate()
+        self._session.close()
+        self._has_lock, self._count_ms = False, 0
 
-    async def _read(self, statements: str) -> dict[str, str]:
-        if self._client is not None and not self._has_lock:
-            with contextlib.suppress(OSError):  # the agent kills all sessions before a demotion
+    async def query(self, statements: str) -> dict[str, str]:
+        """Run `statements`, which must be safe to repeat, as `MariadbSession.run` does."""
+        if self._session.is_open and not self._has_lock:
+            try:
                 return await self._query(statements)
+            except SqlError as error:
+                if error.code not in DISCONNECTED:
+                    raise
         return await self._query(statements)
 
     async def _query(self, statements: str) -> dict[str, str]:
-        """Run SQL `statements`, and return the values of all result columns by name.
-
-        Each statement may return one row. An error or a cancellation closes the session, which also
-        releases its read lock.
-        """
-        client = self._client = self._client or await self._connect()
-        assert client.stdin is not None, "no input pipe"
-        assert client.stdout is not None, "no output pipe"
-        assert client.stderr is not None, "no error pipe"
-        reply = b""
         try:
-            client.stdin.write(f"{statements}; SELECT 1 AS end_of_reply//\n".encode())
-            reply = await client.stdout.readuntil(END)
-        except asyncio.IncompleteReadError:
-            errors = await client.stderr.read(MARIADB_REPLY_SIZE_MAX)
-            await client.wait()
-            line = outcomes.last_line(outcomes.decoded(errors))
-            raise OSError(line.partition(": ")[2] or line or "its client has exited") from None
-        except asyncio.LimitOverrunError:
-            raise OSError("its reply is too long") from None
+            return await self._session.run(statements)
         finally:
-            if not reply:
-                self.close()
-        return columns_of(reply.removesuffix(END))
-
-    async def _connect(self) -> Process:
-        params = self._params
-        return await asyncio.create_subprocess_exec(
-            *params.get("client_binary", "mysql").split()[:1],
-            *("--no-defaults", "--batch", "--unbuffered", "--skip-reconnect"),
-            "--binary-mode",  # disables client commands such as `system`
-            "--delimiter=//",
-            "--init-command=SET sql_mode = '', autocommit = 1",
-            f"--socket={params.get('socket') or await asyncio.to_thread(_default_socket)}",
-            f"--user={params.get('replication_user', 'root')}",
-            env=ENVIRONMENT | {"MYSQL_PWD": params.get("replication_passwd", "")},
-            stdin=PIPE,
-            stdout=PIPE,
-            stderr=PIPE,
-            limit=MARIADB_REPLY_SIZE_MAX,
-        )
+            if not self._session.is_open:
+                self._has_lock, self._count_ms = False, 0
 
 
-def _default_socket() -> str:
-    """Return the MariaDB socket that the OCF agent uses by default. The path differs on Debian."""
-    debian = "/var/run/mysqld/mysqld.sock"
-    return debian if Path(debian).exists() else "/var/lib/mysql/mysql.sock"
-
-
-def columns_of(output: bytes) -> dict[str, str]:
-    """Parse results of one row each, as `mariadb --batch` prints them. Raises OSError.
-
-    SHOW SLAVE STATUS quotes the statements of applications. In this format they cannot forge a
-    column, because the client escapes tabs, newlines and backslashes, which `--vertical` does not.
-    The escapes are those of an SQL string, and are left in the values.
-    """
-    lines = [line.split("\t") for line in outcomes.decoded(output).split("\n")[:-1]]
-    found: dict[str, str] = {}
+def _is_unwritable(directory: str) -> bool:
+    """Return True if the file system is known to be read-only, or full for a user but root."""
     try:
-        for names, values in zip(lines[::2], lines[1::2], strict=True):
-            found.update(zip(names, values, strict=True))
-    except ValueError:
-        raise OSError("its reply is not a table") from None
-    return found
+        found = os.statvfs(directory)
+    except OSError:
+        return False
+    is_full = found.f_blocks > 0 and found.f_bavail * found.f_frsize < FREE_SIZE_MIN
+    return is_full or bool(found.f_flag & os.ST_RDONLY)
 
 
 def relay_options(status: Mapping[str, str]) -> str:

@@ -2,7 +2,8 @@
 
 import pytest
 
-from watchdog.resources.services.mariadb import columns_of, relay_options
+from watchdog.resources.services.mariadb import relay_options
+from watchdog.resources.services.mariadb_session import columns_of
 
 
 def test_the_columns_of_all_results_are_merged_and_keep_their_escapes():
