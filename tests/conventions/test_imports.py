@@ -149,6 +149,7 @@ LAYERS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
             "watchdog.guardian.ledger",
             "watchdog.history",
             "watchdog.resources.agents",  # for `service test`
+            "watchdog.resources.services.drivers",  # likewise
             "watchdog.resources.postgresql",  # for `quorumdog postgresql`
             "watchdog.scripts.checks",  # for `check test`
             "watchdog.scripts.inspection",  # for the check of the files on disk

@@ -68,6 +68,7 @@ from watchdog.providers.catalog import SHIPPED
 from watchdog.timing.duration import format_ms
 
 WATCHDOG_MAX_MS: Final = 300_000
+HANG_TIMEOUT_MIN_MS: Final = 2_000
 SERVER_TIMEOUT_MIN_MS: Final = 10_000
 PROBE_TARGETS_MAX: Final = 8
 
@@ -88,12 +89,12 @@ def _whole_seconds(value: int) -> int:
     return value
 
 
-def _server_timeout(value: int) -> int:
-    if value < SERVER_TIMEOUT_MIN_MS:
+def _server_timeout(value: int, least_ms: int = SERVER_TIMEOUT_MIN_MS) -> int:
+    if value < least_ms:
         refuse(
-            f"must be at least {format_ms(SERVER_TIMEOUT_MIN_MS)}: {format_ms(value)}",
+            f"must be at least {format_ms(least_ms)}: {format_ms(value)}",
             "it takes that long to tell a failed server from a busy one",
-            'write "10s" or more',
+            f'write "{format_ms(least_ms)}" or more',
         )
     return value
 
@@ -453,6 +454,9 @@ KINDS: Final[dict[str, object]] = {
     "addresses": Addresses,
     "command": Command,
     "duration": Duration,
+    "hang_timeout": Annotated[
+        Duration, AfterValidator(lambda ms: _server_timeout(ms, HANG_TIMEOUT_MIN_MS))
+    ],
     "hosts": Hosts,
     "interval": Every,
     "path": Path,

@@ -9,6 +9,7 @@ from watchdog.config.errors import OptionProblem
 from watchdog.config.options import did_you_mean
 from watchdog.config.schema import ClusterConfig
 from watchdog.config.service_schema import NAME_SIZE_MAX, ServiceConfig
+from watchdog.plan.services import LAG_UNITS, ServicePlan
 
 STORAGE_AGENTS: Final = frozenset(
     {"Filesystem", "LVM", "LVM-activate", "Raid1", "ZFS", "crypt", "iscsi", "mdraid"}
@@ -17,14 +18,19 @@ LOCAL_FILE_SYSTEMS: Final = frozenset({"tmpfs", "ramfs", "none"})
 """File system types that are never on shared storage; `none` is a bind mount."""
 INDIRECT_UNITS: Final = (".target", ".timer", ".path", ".socket")
 ONLY_FOR: Final = {
-    "params": ("ocf", "lsb", "program"),
-    "unit": ("ocf", "lsb", "program"),
+    "params": ("ocf", "lsb", "program", "builtin"),
+    "unit": ("ocf", "lsb", "program", "builtin"),
     "levels": ("ocf",),
-    "promote_timeout": ("ocf",),
-    "demote_timeout": ("ocf",),
+    "promote_timeout": ("ocf", "builtin"),
+    "demote_timeout": ("ocf", "builtin"),
+    "pid_file": ("ocf", "lsb", "program", "systemd"),
     "status": ("lsb", "program"),
 }
 """Maps each service option that is limited to certain kinds of agent to those kinds."""
+ONLY_FOR_ENGINES: Final = {
+    "hang_timeout": (tuple(LAG_UNITS), "Redis or MariaDB"),
+    "synchronous_fallback": (("mariadb",), "MariaDB"),
+}
 
 
 def service_errors(
@@ -32,6 +38,7 @@ def service_errors(
 ) -> Iterator[OptionProblem]:
     for name, service in services.items():
         yield from _options(name, service)
+        yield from _server_options(name, service)
         yield from _after(name, services, names)
     try:
         graphlib.TopologicalSorter({name: row.after for name, row in services.items()}).prepare()
@@ -148,6 +155,19 @@ def _options(name: str, service: ServiceConfig) -> Iterator[OptionProblem]:
             what = f'`service.{name}.{key}` cannot be used with where = "everywhere"'
             why = "such a service runs on all nodes at once, with or without the VIPs"
             yield OptionProblem(("service", name, key), what, why, "remove one of the two")
+
+
+def _server_options(name: str, service: ServiceConfig) -> Iterator[OptionProblem]:
+    plan, is_replicated = ServicePlan(name, *service.agent), service.where in (None, "promoted")
+    if plan.is_builtin and not is_replicated:
+        what = f"{plan.agent} runs only as a replicated service"
+        hint = 'remove `where`, or use agent = "systemd:UNIT" for a server without replicas'
+        yield OptionProblem(("service", name, "where"), what, "", hint)
+    for key, (engines, title) in ONLY_FOR_ENGINES.items():
+        if getattr(service, key) and not (is_replicated and plan.engine in engines):
+            what = f"`service.{name}.{key}` has no meaning for this service"
+            why = f"only a replicated {title} has it"
+            yield OptionProblem(("service", name, key), what, why, "remove it")
 
 
 def _after(

@@ -27,6 +27,7 @@ from watchdog.plan.codec import LOCAL
 from watchdog.plan.model import EVERY_MIN_MS
 from watchdog.plan.services import AgentKind, MonitorPlan
 from watchdog.resources.agents.calls import OCF_ROOT
+from watchdog.resources.agents.engines import ENGINES
 
 SERVICES_MAX: Final = 16
 NAME_SIZE_MAX: Final = 32
@@ -44,11 +45,16 @@ class AgentName(NamedTuple):
 
 
 def read_agent(value: object) -> AgentName:
-    """Read `ocf:PROVIDER:TYPE`, `ocf:/path`, `lsb:NAME`, `systemd:UNIT` or a path."""
+    """Read `builtin:ENGINE`, `ocf:PROVIDER:TYPE`, `ocf:/path`, `lsb:X`, `systemd:X` or a path."""
     text = need_text(value)
     kind, _, rest = text.partition(":")
     if text.startswith("/"):
         return AgentName(text, "ocf" if text.startswith(f"{OCF_ROOT}/") else "program", text)
+    if kind == "builtin":
+        if rest not in ENGINES:
+            hint = 'write "builtin:redis", which also runs Valkey, or "builtin:mariadb"'
+            refuse(f"is not a built-in agent: {text!r}", hint=hint)
+        return AgentName(text, "builtin", rest)
     if kind == "ocf" and rest.startswith("/"):
         return AgentName(text, "ocf", rest)
     if kind == "ocf" and re.fullmatch(f"{_FILE}:{_FILE}", rest):

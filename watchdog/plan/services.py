@@ -23,6 +23,7 @@ BEYOND_KILL: Final = {
 """OCF agents whose resource survives killing their processes, by the kind of resource."""
 LAG_UNITS: Final = {"redis": "bytes", "mariadb": "transactions", "mysql": "transactions"}
 """The engines whose replication lag can be measured, with its unit."""
+BUILTIN_HANG_MS: Final = 5_000
 CATCH_UP_MS: Final = 5_000
 """How long a replica may take to catch up, in each phase of a handover."""
 CATCH_UP_AT_STOP_MS: Final = 30_000
@@ -69,10 +70,17 @@ class ServicePlan:
     pid_file: str = ""
     data_dir: Annotated[str | None, PlainOption("path"), LIVE, LOCAL] = None
     unit: str = ""
-    """The systemd unit that the agent starts, if one is configured."""
+    """The systemd unit that the agent starts, if it is configured or the agent is built in."""
     shared_storage: bool = False
     status: Annotated[Literal["auto", "exit", "text"], PlainOption(), INLINE] = "auto"
     """Whether a script's `status` action is judged by its exit code or by its output."""
+    hung_ms: Annotated[int | None, PlainOption("hang_timeout", key="hang_timeout"), LIVE] = None
+    synchronous_fallback: Annotated[bool, PlainOption()] = False
+
+    @property
+    def hang_timeout_ms(self) -> int:
+        """How long the server may be silent; 0 if only the agent's timeouts apply."""
+        return self.hung_ms or (BUILTIN_HANG_MS if self.is_builtin else 0)
 
     @property
     def identity(self) -> str:
@@ -99,6 +107,10 @@ class ServicePlan:
     @property
     def is_builtin(self) -> bool:
         return self.kind == "builtin"
+
+    @property
+    def has_agent_file(self) -> bool:
+        return self.kind not in ("systemd", "builtin")
 
     @property
     def engine(self) -> str:

@@ -14,7 +14,7 @@ from watchdog.resources.services.worker import Outcome
 
 class SimulatedWorker:
     pid = probe_ms = probe_timeout_ms = 0
-    failed_unit = None
+    failed_unit = client = None
 
     def __init__(self, plan: ServicePlan, *others: Any) -> None:
         machine = local_machine()

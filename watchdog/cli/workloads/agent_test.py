@@ -42,9 +42,10 @@ from watchdog.config.local.agents import (
 from watchdog.guardian import directories
 from watchdog.plan.services import ServicePlan
 from watchdog.resources.agents import agent_files
-from watchdog.resources.agents.agent import Agent, AgentTrial, TrialStep
+from watchdog.resources.agents.agent import AgentTrial, TrialStep
 from watchdog.resources.agents.calls import AgentContext
 from watchdog.resources.agents.fencing import FenceAgent
+from watchdog.resources.services.drivers import agent_of
 from watchdog.status import services
 from watchdog.status.parse import normalize
 from watchdog.status.workload_roles import InstanceState
@@ -84,7 +85,7 @@ def try_agent(
     addresses = {key: row.address for key, row in nodes.items() if not row.is_witness}
     with tempfile.TemporaryDirectory(prefix="quorumdog-service-") as directory:
         context = AgentContext(here or next(iter(addresses)), addresses, directory)
-        trial = AgentTrial(Agent(service, context), _print)
+        trial = AgentTrial(agent_of(service, context), _print)
         with agent_files.under_test(name):
             asyncio.run(trial.run())
     if trial.violations:

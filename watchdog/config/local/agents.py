@@ -38,6 +38,7 @@ from watchdog.plan.services import FencePlan, MonitorPlan, ServicePlan
 from watchdog.resources.agents import agent_files, calls, metadata, running
 from watchdog.resources.agents.agent import SYSTEMD, Agent, unit_of
 from watchdog.resources.agents.calls import AgentContext
+from watchdog.resources.agents.engines import ENGINES
 from watchdog.resources.agents.fence_checks import agent_name
 from watchdog.resources.agents.fencing import FENCE_AGENTS, STORAGE_AGENTS, FenceAgent, is_password
 from watchdog.resources.agents.metadata import AgentMetadata
@@ -64,7 +65,7 @@ def witnessed_part(config: Config, node: str) -> list[str]:
     return [
         name
         for name, service in config.service.items()
-        if config.is_witness(node) and service.agent.kind == "ocf"
+        if config.is_witness(node) and service.agent.kind in ("ocf", "builtin")
         if service.where in (None, "promoted")
     ]
 
@@ -90,7 +91,8 @@ def service_plan(name: str, service: ServiceConfig) -> ServicePlan:
     agent = service.agent
     found = _describe(name, agent)
     meta = found if isinstance(found, AgentMetadata) else NO_META_DATA
-    unit = unit_of(ServicePlan(name, agent.text, agent.kind, agent.target, unit=service.unit or ""))
+    named = service.unit or _default_unit(service)
+    unit = unit_of(ServicePlan(name, *agent, unit=named))
     of_unit = _unit_limits_ms(unit) if unit else {}
 
     def timeout(action: str) -> int:
@@ -113,7 +115,7 @@ def service_plan(name: str, service: ServiceConfig) -> ServicePlan:
         notify_timeout_ms=timeout("notify") if "notify" in meta.timeouts_ms else 0,
         monitors=tuple(_monitors(service, meta)),
         pid_file=service.pid_file or _pid_file(service, meta),
-        unit=service.unit or "",
+        unit=named,
         shared_storage=is_on_shared_storage(service),
         **plain_values(ServicePlan, service),
     )
@@ -142,9 +144,10 @@ def agent_problems(name: str, service: ServiceConfig) -> Iterator[OptionProblem]
     if service.where == "promoted" and not _can_promote(meta):
         what = f"{agent.text} has no actions `promote` and `demote`"
         yield OptionProblem(("service", name, "where"), what, "", "remove `where`")
-    if agent.kind != "ocf":
+    if agent.kind not in ("ocf", "builtin"):
         return
-    explicit = [key for key in service.params if key not in LIBRARY_PARAMETERS]
+    implied = LIBRARY_PARAMETERS if agent.kind == "ocf" else ()
+    explicit = [key for key in service.params if key not in implied]
     yield from _unknown_parameters(path, agent.text, explicit, meta)
     for key, parameter in meta.parameters.items():
         if parameter.is_required and not parameter.default and not service.params.get(key):
@@ -287,6 +290,8 @@ def _describe(name: str, agent: AgentName) -> AgentMetadata | OptionProblem:
     path = ("service", name, "agent")
     if agent.kind == "systemd":
         return NO_META_DATA
+    if agent.kind == "builtin":
+        return ENGINES[agent.target].metadata
     if not os.access(agent.target, os.F_OK):
         what = f"unknown agent {agent.text}: there is no file {agent.target}"
         return OptionProblem(path, what, "every node but a witness needs it", _where_to_get(agent))
@@ -420,6 +425,14 @@ def _starts_at_boot(unit: ShownUnit, family: UnitFamily) -> bool:
     others = set(unit.properties.get("WantedBy", "").split()).difference(family.owned)
     is_wanted = unit.name == family.unit or bool(others)
     return is_wanted and unit.properties.get("UnitFileState") == "enabled"
+
+
+def _default_unit(service: ServiceConfig) -> str:
+    """Return the distribution's unit for a built-in agent; "" if there is none."""
+    if service.agent.kind != "builtin" or not SYSTEMD.is_dir():
+        return ""
+    shown = map(_unit_properties, ENGINES[service.agent.target].units)
+    return next((x["Id"] for x in shown if x.get("LoadState", "not-found") != "not-found"), "")
 
 
 def _unit_family(unit: str) -> UnitFamily:

@@ -1,4 +1,4 @@
-"""A uniform interface to OCF agents, LSB scripts, systemd units and custom programs.
+"""A uniform interface to built-in and OCF agents, LSB scripts, systemd units and custom programs.
 
 Actions never raise: every error becomes an `AgentResult`. Callers run one action at a time.
 
@@ -22,6 +22,7 @@ from watchdog.masking import mask
 from watchdog.plan.services import MonitorPlan, ServicePlan
 from watchdog.resources.agents import agent_files, running
 from watchdog.resources.agents.agent_files import provide_tools
+from watchdog.resources.agents.builtin import BuiltinAgent
 from watchdog.resources.agents.calls import (
     PATH,
     Action,
@@ -36,7 +37,10 @@ from watchdog.resources.agents.calls import (
     result_of,
     secrets_of,
     systemctl,
+    timeout_of,
 )
+from watchdog.resources.agents.driver import Driver
+from watchdog.resources.agents.server_process import ServerProcess
 from watchdog.resources.agents.systemd import UnitFamily, UnitStatus, useful_line
 from watchdog.timing import clock
 
@@ -62,10 +66,14 @@ class ServiceProcesses(NamedTuple):
 
 
 class Agent:
-    """The resource agent of one service on this node."""
+    """The resource agent of one service on this node. A built-in one needs its `driver`."""
 
     def __init__(
-        self, service: ServicePlan, context: AgentContext, run: running.Run = running.run
+        self,
+        service: ServicePlan,
+        context: AgentContext,
+        run: running.Run = running.run,
+        driver: Driver | None = None,
     ) -> None:
         self.service = service
         self.context = context
@@ -79,6 +87,11 @@ class Agent:
         self.family = UnitFamily(self.unit)
         """The unit and its related units when systemd last answered."""
         self._monitored_ms: int | None = None
+        self._builtin: BuiltinAgent | None = None
+        if service.is_builtin:
+            assert driver is not None, "a built-in agent without a driver"
+            process = ServerProcess(service, context.directory, run)
+            self._builtin = BuiltinAgent(service, context, driver, process)
         if service.kind in {"lsb", "program"}:
             self._text = StatusText(service.status, agent_files.text_of(service.target))
 
@@ -113,6 +126,8 @@ class Agent:
         # Only the `restarts` option may limit starts, not systemd.
         await self._run(systemctl("reset-failed", self.unit, timeout_ms, others))
         result = await self._await_parts(await self._act("start"), timeout_ms)
+        if result.ok and self._builtin:
+            await self._show()  # its later actions rely on this cgroup
         if result.ok and self.family.parts and (missing := self.family.unstarted):
             result = AgentResult(False, "failed", missing.text, result.took_ms)
         return result if result.ok else await self._explain(result)
@@ -143,6 +158,8 @@ class Agent:
 
     async def monitor(self, monitor: MonitorPlan | None = None) -> AgentResult:
         """Run the monitor action; without `monitor` settings, as a one-time OCF probe."""
+        if self._builtin:
+            return await self._act("monitor", monitor)
         if self.service.kind == "systemd":
             result = result_of(self.service, "monitor", await self._show(monitor))
             self._monitored_ms = clock.now_ms()
@@ -157,6 +174,10 @@ class Agent:
 
     async def processes(self) -> ServiceProcesses:
         """Return the service's main pid, and the cgroup in which its unit runs or will run."""
+        if self._builtin:
+            if self.unit and not self.family.main.cgroup:
+                await self._show()
+            return ServiceProcesses(self._builtin.process.pid, self.family.main.cgroup)
         monitored_ms, self._monitored_ms = self._monitored_ms, None
         if self.unit and (monitored_ms is None or clock.now_ms() - monitored_ms > FRESH_MS):
             await self._show()
@@ -224,6 +245,8 @@ class Agent:
     async def _act(
         self, action: Action, monitor: MonitorPlan | None = None, event: CloneEvent | None = None
     ) -> AgentResult:
+        if self._builtin:
+            return await self._builtin.act(action, timeout_of(self.service, action, monitor), event)
         if self.service.kind == "ocf":
             try:
                 provide_tools(Path(self.context.directory))

@@ -159,6 +159,17 @@ class AgentCall:
     """The command may leave daemons that keep writing to its output."""
 
 
+def timeout_of(service: ServicePlan, action: Action, monitor: MonitorPlan | None) -> int:
+    return {
+        "start": service.start_timeout_ms,
+        "stop": service.stop_timeout_ms,
+        "monitor": (monitor or service.monitors[0]).timeout_ms,
+        "promote": service.promote_timeout_ms,
+        "demote": service.demote_timeout_ms,
+        "notify": service.notify_timeout_ms,
+    }[action]
+
+
 def call_for(
     service: ServicePlan,
     context: AgentContext,
@@ -172,14 +183,7 @@ def call_for(
     A `monitor` action without `monitor` settings is a one-time check, which OCF calls a probe. For
     `notify`, `event` is its subject. `states` has the state of the service on each reachable node.
     """
-    timeout_ms = {
-        "start": service.start_timeout_ms,
-        "stop": service.stop_timeout_ms,
-        "monitor": (monitor or service.monitors[0]).timeout_ms,
-        "promote": service.promote_timeout_ms,
-        "demote": service.demote_timeout_ms,
-        "notify": service.notify_timeout_ms,
-    }[action]
+    timeout_ms = timeout_of(service, action, monitor)
     if service.kind == "systemd":
         return systemctl("show" if action == "monitor" else action, service.target, timeout_ms)
     env = {**ENVIRONMENT, "QUORUMDOG_NODE": context.node, "QUORUMDOG_SERVICE": service.name}

@@ -174,6 +174,20 @@ async def output_of(*argv: str) -> str:
     return exited.output.strip()
 
 
+async def wait_for_exit(pid: int) -> None:
+    try:
+        descriptor = os.pidfd_open(pid)
+    except OSError:
+        return
+    loop, exited = asyncio.get_running_loop(), asyncio.Event()
+    loop.add_reader(descriptor, exited.set)
+    try:
+        await exited.wait()
+    finally:
+        loop.remove_reader(descriptor)
+        os.close(descriptor)
+
+
 def _has_default_settings() -> bool:
     """Return True if a child would inherit no priority, and no ignored or blocked signal."""
     return (

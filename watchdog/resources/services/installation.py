@@ -115,7 +115,7 @@ def needs_of_agent(service: ServicePlan, provided: Provided) -> tuple[list[Need]
     Also return `provided`, extended by what this service creates for the services after it.
     """
     path, params = Path(service.target), service.params
-    if service.kind != "ocf" or path.parent.name not in PROVIDERS:
+    if not service.is_builtin and (service.kind != "ocf" or path.parent.name not in PROVIDERS):
         return [], provided._replace(anything=True)
     needs = [
         Need(kind, _device(params[key]) if kind == "device" else params[key], provided)
@@ -291,7 +291,7 @@ class InstallationCheck:
 
     def _agent_failure(self, services: Sequence[ServicePlan]) -> str:
         node = self.plan.node
-        files = [(f"the agent of {x.name}", x.target) for x in services if x.kind != "systemd"]
+        files = [(f"the agent of {x.name}", x.target) for x in services if x.has_agent_file]
         if node.fence and not node.is_witness:
             files.append(("the fence agent", node.fence.argv[0]))
         for title, path in files:

@@ -129,7 +129,7 @@ class OcfEnvironment:
             if name in self._watches or name in self._stamps:
                 continue
             if service.plan.lag_unit:
-                watch = ReplicationWatch(service, *shared, self._directory / f"{name}.connections")
+                watch = ReplicationWatch(service, *shared, self._workers[name].client)
                 self._watches[name] = watch, self._tasks.create_task(watch.run())
             elif service.plan.has_stamp:
                 stamps = StampKeeper(service, *shared, ConfiguredFiles(service.plan.stamp_dir))
@@ -205,7 +205,7 @@ class OcfEnvironment:
 
     async def execute(self, name: str, job: AgentJob) -> Outcome:
         """Run `job` like `ServiceWorker.execute`, between its `pre` and `post` notifications."""
-        if self._services[name].plan.kind != "ocf":
+        if self._services[name].plan.kind not in ("ocf", "builtin"):
             return await self._workers[name].execute(job, is_up=self._services[name].is_up)
         run = partial(self._act_and_notify, name, job)
         if name in self._watches:
@@ -319,7 +319,7 @@ class OcfEnvironment:
 
     def _exchange(self) -> None:
         """Read the attributes that agents have set, and update the files that the agents read."""
-        has_agents = any(x.plan.kind == "ocf" for x in self._planner.services.values())
+        has_agents = any(x.plan.kind in ("ocf", "builtin") for x in self._planner.services.values())
         if not has_agents and not self.view.store.visible:  # a removed service leaves attributes
             return
         view, writes = self.view, {}

@@ -68,7 +68,7 @@ class ReplicationWatch:
     """Polls the replication state of a Redis or MariaDB server into `service.replication`.
 
     It calls `wake` after a change, so that the main loop reacts at once. `owner` identifies this
-    node and its cluster in the stamp. `limit_file` is for `MariadbServer`.
+    node and its cluster in the stamp. A built-in agent uses the same `client`.
     """
 
     def __init__(
@@ -78,14 +78,14 @@ class ReplicationWatch:
         log: LogWriter,
         wake: Callable[[], None],
         owner: str,
-        limit_file: Path | None = None,
+        client: RedisServer | MariadbServer | None = None,
     ) -> None:
         self._name, self._planner, self._log, self._wake = service.plan.name, planner, log, wake
         self._removed = ServiceState(service.plan)
         """What a task sees between the removal of the service and its own cancellation."""
         self._apply: Callable[[events.Event], None] = partial(planner.apply, self._name)
         plan = service.plan
-        self._server = RedisServer(plan) if plan.is_redis else MariadbServer(plan, limit_file)
+        self._server = client or (RedisServer(plan) if plan.is_redis else MariadbServer(plan))
         self._settings_ms = 0
         self._index_path: Path | None = None
         self._stamps = StampKeeper(service, planner, log, wake, owner, self)

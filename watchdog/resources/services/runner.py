@@ -390,7 +390,7 @@ class ServiceRunner:
             self._running.pop(name)[1].cancel()
         worker = self._workers.pop(name)
         worker.close()
-        if worker.agent.service.kind == "ocf":
+        if worker.agent.service.kind in ("ocf", "builtin"):
             self._ocf.forget(name)
         if self._units.unbind(name):
             self._tasks.create_task(self._units.reload())

@@ -20,9 +20,10 @@ from watchdog.guardian.resources.service_groups import ServiceGroups
 from watchdog.log.writer import LogWriter
 from watchdog.plan import codec
 from watchdog.plan.services import ServicePlan
-from watchdog.resources.agents.agent import SYSTEMD, Agent, unit_of
+from watchdog.resources.agents.agent import SYSTEMD, unit_of
 from watchdog.resources.agents.calls import AgentContext
 from watchdog.resources.agents.running import output_of
+from watchdog.resources.services.drivers import agent_of
 from watchdog.resources.services.rules.state import AgentJob
 from watchdog.resources.services.tracker import wait_for_exit
 
@@ -164,7 +165,7 @@ async def stop_local_instances(state_file: Path) -> None:
     log = LogWriter(context.node, "runner")
     for table, units in reversed(state["services"]):
         service = codec.decode(ServicePlan, table, {})
-        agent = Agent(service, context)
+        agent = agent_of(service, context)
         if (await agent.monitor()).state == "stopped":
             continue
         began_s = asyncio.get_running_loop().time()

@@ -27,6 +27,7 @@ from watchdog.log.writer import LogWriter
 from watchdog.plan.services import ServicePlan
 from watchdog.resources.agents import agent_files
 from watchdog.resources.agents.agent import Agent
+from watchdog.resources.agents.running import wait_for_exit
 from watchdog.resources.agents.systemd import ShownUnit
 from watchdog.resources.services.units import UnitDropIns, is_main_process
 from watchdog.system import procfs
@@ -350,8 +351,13 @@ class ProcessTracker:
                 return
             await self._agent.show_unit()
 
+    def cgroups(self) -> list[str]:
+        """Return the service's cgroups. A built-in agent's unit counts even without a lease."""
+        of_unit = self._agent.family.cgroups if self._plan.is_builtin else []
+        return self._groups.all_of(self._plan.name) + [self._groups.mount + x for x in of_unit]
+
     def has_processes(self) -> bool:
-        if any(map(is_populated, self._groups.all_of(self._plan.name))):
+        if any(map(is_populated, self.cgroups())):
             return True
         return bool(self._finder.escaped())
 
@@ -491,17 +497,3 @@ class ProcessTracker:
             self._watching.cancel()
         self.pid, self._watching, self._had_processes = 0, None, False
         self._members = []
-
-
-async def wait_for_exit(pid: int) -> None:
-    try:
-        descriptor = os.pidfd_open(pid)
-    except OSError:
-        return
-    loop, exited = asyncio.get_running_loop(), asyncio.Event()
-    loop.add_reader(descriptor, exited.set)
-    try:
-        await exited.wait()
-    finally:
-        loop.remove_reader(descriptor)
-        os.close(descriptor)

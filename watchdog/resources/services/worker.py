@@ -27,7 +27,9 @@ from watchdog.resources.agents.calls import (
     CallExit,
     CloneEvent,
 )
+from watchdog.resources.agents.running import wait_for_exit
 from watchdog.resources.agents.systemd import UnitStatus
+from watchdog.resources.services.drivers import client_of, driver_of
 from watchdog.resources.services.rules.outside_restart import (
     OutsideEvidence,
     OutsideStep,
@@ -35,7 +37,7 @@ from watchdog.resources.services.rules.outside_restart import (
     evidence_of,
 )
 from watchdog.resources.services.rules.state import AgentJob, State
-from watchdog.resources.services.tracker import ProcessTracker, wait_for_exit
+from watchdog.resources.services.tracker import ProcessTracker
 from watchdog.resources.services.units import UnitDropIns
 from watchdog.system import procfs
 from watchdog.timing import clock
@@ -207,7 +209,9 @@ class ServiceWorker:
         tasks: asyncio.TaskGroup,
         died: Callable[[str], None],
     ) -> None:
-        self.agent = Agent(plan, context, self._run)
+        self.client = client_of(plan, context.directory)
+        """The one connection to a Redis or MariaDB, for a built-in agent and the watch."""
+        self.agent = Agent(plan, context, self._run, driver_of(plan, self.client))
         self.tracker = ProcessTracker(
             self.agent, groups, units, context.directory, log, tasks, died
         )
@@ -290,7 +294,7 @@ class ServiceWorker:
             service_groups.make(self._readers)
         reapers = ""
         is_tracked = not self._is_stopping and (call.leaves_daemons or not self._is_probing)
-        if call.argv[0] == self._plan.target and is_tracked:
+        if (call.argv[0] == self._plan.target or call.leaves_daemons) and is_tracked:
             reapers = self._groups.reapers(self._plan.name)
             service_groups.make(reapers)
         return await running.run(call, self._call_cgroup, self._readers, reapers)
@@ -313,7 +317,7 @@ class ServiceWorker:
         return self._is_missing() and not self.tracker.has_processes() and not self._needs_proof()
 
     def _is_missing(self) -> bool:
-        return self._plan.kind != "systemd" and not os.access(self._plan.target, os.X_OK)
+        return self._plan.has_agent_file and not os.access(self._plan.target, os.X_OK)
 
     def _needs_proof(self) -> bool:
         """Return True if killing cannot stop the service, so its monitor must confirm the stop."""
@@ -330,7 +334,8 @@ class ServiceWorker:
         if result.ok:
             self.tracker.verify()
         is_first = monitor is None and result.ok and self._plan.where == "promoted"
-        if is_first and self.pid and not self.tracker.has_processes():
+        is_foreign = result.ok and self._plan.is_builtin and not self.pid
+        if is_foreign or (is_first and self.pid and not self.tracker.has_processes()):
             return "failed", "it was started outside of quorumdog"
         if monitor is None and self._plan.where == "promoted" and self.tracker.has_restarted():
             return "failed", "its main process has exited since the start"
@@ -520,7 +525,7 @@ class ServiceWorker:
         """Stop the service through its agent, kill what is left, and confirm the result."""
         plan, groups = self._plan, self._groups
         groups.forbid_start(plan.name)  # or a socket could start its unit again
-        cgroups = groups.all_of(plan.name)
+        cgroups = self.tracker.cgroups()
         if epoch and groups.epoch_of(plan.name) == epoch:
             self._call_cgroup = groups.held(plan.name, epoch)
         else:

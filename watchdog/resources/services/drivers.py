@@ -1,0 +1,35 @@
+"""Creates the client of a service's server, and the built-in agent's driver that shares it."""
+
+from pathlib import Path
+
+from watchdog.plan.services import ServicePlan
+from watchdog.resources.agents.agent import Agent
+from watchdog.resources.agents.calls import AgentContext
+from watchdog.resources.agents.driver import Driver
+from watchdog.resources.services.mariadb import MariadbServer
+from watchdog.resources.services.redis import RedisServer
+
+Client = RedisServer | MariadbServer
+
+
+def agent_of(plan: ServicePlan, context: AgentContext) -> Agent:
+    """Return an agent for use outside the service runner."""
+    return Agent(plan, context, driver=driver_of(plan, client_of(plan, context.directory)))
+
+
+def client_of(plan: ServicePlan, directory: str) -> Client | None:
+    """`directory` must outlive the service runner, but not a reboot."""
+    if not plan.lag_unit:
+        return None
+    if plan.is_redis:
+        return RedisServer(plan)
+    return MariadbServer(plan, Path(directory, f"{plan.name}.connections"))
+
+
+def driver_of(plan: ServicePlan, client: Client | None) -> Driver | None:
+    if not plan.is_builtin or client is None:
+        return None
+    if isinstance(client, RedisServer):
+        return None  # redis: RedisDriver(plan, client)
+
+    return None  # mariadb: MariadbDriver(plan, client)
