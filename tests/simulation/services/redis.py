@@ -32,7 +32,7 @@ class Redis(Server):
                 self.process.blocked_until_ns = self.heap.now + int(duration_ms) * MS
             case ["CLIENT", "UNPAUSE"]:
                 self.process.blocked_until_ns = 0
-            case ["SLAVEOF", "no-such-master", _]:
+            case ["SLAVEOF", "127.0.0.1", "0"]:
                 self.follow(None)
             case _:
                 raise NotImplementedError(command)

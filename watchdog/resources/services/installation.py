@@ -20,7 +20,7 @@ import pwd
 import re
 import shutil
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from ipaddress import ip_address
 from pathlib import Path
 from typing import Final, Literal, NamedTuple
@@ -355,8 +355,9 @@ async def local_only(service: ServicePlan, address: str) -> str:
             setting = "bind" if service.is_redis else "bind-address"
             return f"listens only on localhost; set `{setting}` as on the primary, and restart it"
         async with asyncio.timeout(PERIOD_S):
-            if service.is_redis and await RedisServer(service).denies_clients_at(address):
-                return "denies remote clients; set a password, or `protected-mode no`"
+            with closing(RedisServer(service)) as redis:
+                if service.is_redis and await redis.denies_clients_at(address):
+                    return "denies remote clients; set a password, or `protected-mode no`"
     return ""
 
 

@@ -1,17 +1,20 @@
-"""Reads the replication offset of Redis, and blocks its writes for a handover.
+"""The client of the local Redis or Valkey: reads its position and health, and changes its role.
 
-The server is reached with the socket and the password that its OCF agent uses.
+It uses the Unix socket with which either agent starts the server, so it needs no certificate.
 """
 
 import asyncio
+import os
 import re
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from watchdog.plan.services import ServicePlan
-from watchdog.resources.services import redis_log
+from watchdog.resources.services import redis_config, redis_log
+from watchdog.resources.services.redis_connection import READ_SIZE, RedisConnection
 from watchdog.resources.services.rules import durability
+from watchdog.resources.services.rules.health import Health, NotServingError
 from watchdog.resources.services.rules.state import (
     Position,
     ReplicationSample,
@@ -19,11 +22,20 @@ from watchdog.resources.services.rules.state import (
 
 PAUSE_MS: Final = 3_000
 """How long the writes stay blocked if this process does not renew the pause."""
-REDIS_REPLY_SIZE_MAX: Final = 65_536
+NO_SOURCE: Final = "127.0.0.1", "0"
+"""Only a replica is read-only, and it needs an address. Nothing can listen on port 0. A host name
+would freeze the server whenever DNS does not answer."""
 INFO: Final = "INFO replication\r\nINFO persistence\r\nINFO keyspace"
-"""Any client can add lines to the section `errorstats`, and so push the keys out of a full INFO's
-first `REDIS_REPLY_SIZE_MAX` bytes. Before version 7, one command returns only one section."""
-PASSWORD: Final = re.compile(rb"^[ \t]*requirepass[ \t]+(.*?)[ \t]*$", re.MULTILINE)
+"""A full INFO has no size limit, because any client can add lines to the section `errorstats`.
+Before version 7, one command returns only one section."""
+SIGNS_OF_LIFE: Final = {
+    "-BUSY ": Health.BUSY,
+    "-LOADING ": Health.LOADING,
+    "-ERR max number of clients": Health.TOO_MANY_CLIENTS,
+}
+FIELD: Final = re.compile(r"^(\w+):(.*)\r$", re.MULTILINE)
+NUMBER: Final = re.compile(r"^(\w+):(\d{1,19})\r$", re.MULTILINE)
+HAS_EXPIRING_KEYS: Final = re.compile(r"^db\d+:keys=\d+,expires=[1-9]", re.MULTILINE)
 REPLICA: Final = re.compile(
     r"^slave\d+:ip=([^,]+),port=\d+,state=online,offset=(\d{1,19})", re.MULTILINE
 )
@@ -44,7 +56,58 @@ class RedisServer:
         self.acknowledged: dict[str, Position] = {}
         """The position that each replica had acknowledged at the last sample, by address."""
         self._params = plan.params
-        self._password = b""
+        self._plan = plan
+        self._connection: RedisConnection | None = None
+        self._lock = asyncio.Lock()
+
+    async def config(self) -> redis_config.Config:
+        return await asyncio.to_thread(
+            lambda: redis_config.read(redis_config.path_of(self._params))
+        )
+
+    async def health(self) -> Health:
+        info = await self._ask(f"{INFO}\r\nINFO memory\r\nINFO clients")
+        numbers = {name: int(value) for name, value in NUMBER.findall(info)}
+        if numbers.get("loading"):
+            return Health.LOADING
+        if await self._cannot_persist(info):
+            return Health.CANNOT_PERSIST
+        used = numbers.get("used_memory", 0) - numbers.get("mem_not_counted_for_evict", 0)
+        if 0 < numbers.get("maxmemory", 0) < used and not _can_evict(info):
+            return Health.OUT_OF_MEMORY
+        if "\nrole:master" in info and "min_slaves_good_slaves" in numbers:
+            needed = await self._setting("min-replicas-to-write")
+            if numbers["min_slaves_good_slaves"] < (int(needed) if needed.isdecimal() else 1):
+                return Health.AWAITS_REPLICA
+        is_full = 0 < numbers.get("maxclients", 0) <= numbers.get("connected_clients", 0)
+        return Health.TOO_MANY_CLIENTS if is_full else Health.SERVING
+
+    async def _cannot_persist(self, info: str) -> bool:
+        if "\naof_enabled:1" in info and "\naof_last_write_status:err" in info:
+            return True
+        if "\nrdb_last_bgsave_status:err" not in info:
+            return False
+        if stops := await self._setting("stop-writes-on-bgsave-error"):
+            return stops == "yes" and bool(await self._setting("save"))
+        return (await self._send("PING")).startswith("-MISCONF")  # before 7, only on a primary
+
+    async def fields(self) -> dict[str, str]:
+        """Return what INFO reports about replication and persistence."""
+        return dict(FIELD.findall(await self._ask(INFO)))
+
+    async def is_copying(self) -> bool:
+        """Return True if this replica has reached its source. INFO omits the wait for a copy."""
+        return not {"handshake", "sync", "connected"}.isdisjoint((await self._ask("ROLE")).split())
+
+    async def replicate_from(self, host: str, port: str) -> None:
+        """An ACL that was written for the OCF agent may permit only the command's old name."""
+        await self._ask(f"{'REPLICAOF' if self._plan.is_builtin else 'SLAVEOF'} {host} {port}")
+
+    async def accept_writes(self) -> None:
+        await self._ask("REPLICAOF NO ONE")
+
+    async def disconnect_clients(self) -> None:
+        await self._ask("CLIENT KILL TYPE normal\r\nCLIENT KILL TYPE pubsub")
 
     async def sample(self) -> ReplicationSample:
         info = await self._ask(INFO)
@@ -62,7 +125,7 @@ class RedisServer:
         if (
             read
             and has_excess
-            and BLOCKED.search(await self._ask("CLIENT LIST TYPE master", may_fail=True))
+            and BLOCKED.search(await self._ask("CLIENT LIST TYPE master", tolerated="-ERR"))
         ):
             received, why = {key: int(read[1])}, "it is paused by CLIENT PAUSE"
         return ReplicationSample(
@@ -96,20 +159,15 @@ class RedisServer:
 
     async def trim_log(self) -> int:
         """Prepare a start after a power failure. Return the number of zero bytes removed."""
-        user = self._params.get("user", "redis")
-        return await asyncio.to_thread(lambda: redis_log.trim(self._config(), user))
+        config = redis_config.path_of(self._params)
+        return await asyncio.to_thread(redis_log.trim, config, user_of(self._plan))
 
     async def settings(self) -> dict[str, str]:
         return {name: await self._setting(name) for name in durability.REDIS_SETTINGS}
 
     async def _setting(self, name: str) -> str:
         """Return the value of a setting; "" if CONFIG is renamed or forbidden."""
-        try:
-            found = SETTING.match(await self._ask(f"CONFIG GET {name}", may_fail=True))
-        except OSError as error:
-            if str(error).startswith("NOPERM"):
-                return ""
-            raise
+        found = SETTING.match(await self._ask(f"CONFIG GET {name}", tolerated=("-ERR", "-NOPERM")))
         return found[1] if found else ""
 
     async def block_writes(self) -> None:
@@ -118,7 +176,7 @@ class RedisServer:
         Redis before 6.2 rejects the command, which is tolerated. If a write then misses the
         replica, the comparison of positions after the demotion detects that.
         """
-        await self._ask(f"CLIENT PAUSE {PAUSE_MS} WRITE", may_fail=True)
+        await self._ask(f"CLIENT PAUSE {PAUSE_MS} WRITE", tolerated="-ERR")
 
     async def reject_writes(self) -> None:
         """Make the server read-only, so that the blocked writes fail.
@@ -126,10 +184,10 @@ class RedisServer:
         This must happen before the OCF agent runs. The agent issues its own CLIENT PAUSE for all
         commands, and Redis would merge that pause with the one from `block_writes`.
         """
-        await self._ask(f"SLAVEOF no-such-master {self._params.get('port', '6379')}")
+        await self.replicate_from(*NO_SOURCE)
 
     async def unblock_writes(self) -> None:
-        await self._ask("CLIENT UNPAUSE", may_fail=True)
+        await self._ask("CLIENT UNPAUSE", tolerated="-ERR")
 
     async def resume_replication(self) -> None:
         """Cancel any CLIENT PAUSE on this replica, so that it applies what it has received.
@@ -151,44 +209,96 @@ class RedisServer:
         try:
             with suppress(OSError):  # the server may have closed the connection already
                 writer.write_eof()
-            return (await reader.read(REDIS_REPLY_SIZE_MAX)).startswith(b"-DENIED")
+            return (await reader.read(READ_SIZE)).startswith(b"-DENIED")
         finally:
             writer.close()
 
     def close(self) -> None:
-        self._password = b""
+        if self._connection:
+            self._connection.close()
+        self._connection = None
 
-    async def _ask(self, command: str, *, may_fail: bool = False) -> str:
-        reply = await self._send(command)
-        if reply.startswith("-NOAUTH"):
-            self._password = await asyncio.to_thread(self._read_password)
-            reply = await self._send(command)
-        if not reply.startswith(("+", "$", "*")) and not (may_fail and reply.startswith("-ERR")):
-            raise OSError(reply[1:].partition("\r")[0] or "Redis has closed the connection")
-        return reply
+    async def _ask(self, command: str, tolerated: str | tuple[str, ...] = ()) -> str:
+        """Send one command per line. Raise an error reply, unless it starts with `tolerated`."""
+        _check_serving(reply := await self._send(command))
+        if not reply.startswith("-") or reply.startswith(tolerated):
+            return reply
+        if reply.startswith("-ERR unknown command"):
+            raise OSError(f"Redis has no command {command.split(maxsplit=1)[0]}; remove its `rename-command`")
+        raise OSError(reply[1:].partition("\r")[0])
 
     async def _send(self, command: str) -> str:
-        rundir, password = self._params.get("rundir", "/var/run/redis"), self._password
-        path = f"{rundir}/{self._params.get('socket_name', 'redis.sock')}"
-        login = (
-            b"*2\r\n$4\r\nAUTH\r\n$%d\r\n%b\r\n" % (len(password), password) if password else b""
-        )
-        reader, writer = await asyncio.open_unix_connection(path)
+        commands = [line.split() for line in command.encode().splitlines()]
+        async with self._lock:
+            if self._connection:
+                # After a restart or CLIENT KILL. Each of our commands can be repeated safely.
+                with suppress(ConnectionError):
+                    return await self._request(self._connection, commands)
+            return await self._request(await self._connect(), commands)
+
+    async def _request(self, connection: RedisConnection, commands: list[list[bytes]]) -> str:
+        self._connection = None  # `close` must not take the socket from a waiting reader
         try:
-            writer.write(login + command.encode() + b"\r\nQUIT\r\n")
-            reply = b""
-            while len(reply) < REDIS_REPLY_SIZE_MAX and (
-                more := await reader.read(REDIS_REPLY_SIZE_MAX)
-            ):
-                reply += more
-            return (reply.partition(b"\n")[2] if login else reply).decode(errors="replace")
-        finally:
-            writer.close()
+            if (reply := await connection.request(*commands)).startswith("-NOAUTH"):
+                await self._log_in(connection)
+                reply = await connection.request(*commands)
+        except OSError:
+            connection.close()
+            raise
+        except asyncio.CancelledError:
+            self._connection = connection
+            raise
+        self._connection = connection
+        return reply
 
-    def _config(self) -> Path:
-        default = "/etc/redis.conf" if Path("/etc/redis.conf").exists() else "/etc/redis/redis.conf"
-        return Path(self._params.get("config", default))
+    async def _connect(self) -> RedisConnection:
+        config = await self.config() if self._plan.is_builtin else {}
+        connection = RedisConnection(socket_of(self._plan, config))
+        try:
+            if "acl_user" in self._params:  # the default user may need no password
+                await self._log_in(connection)
+        except BaseException:
+            connection.close()
+            raise
+        return connection
 
-    def _read_password(self) -> bytes:
-        found: list[bytes] = PASSWORD.findall(self._config().read_bytes())
-        return found[-1] if found else b""
+    async def _log_in(self, connection: RedisConnection) -> None:
+        user = self._params.get("acl_user", "")
+        password = self._params.get("password") or (await self.config()).get("requirepass", "")
+        words = ["AUTH", user, password] if user else ["AUTH", password]
+        _check_serving(reply := await connection.request([*map(os.fsencode, words)]))
+        if reply.startswith("-"):  # it may quote the password
+            source = "`acl_user` and `password`" if self._plan.is_builtin else "`requirepass`"
+            raise OSError(f"Redis refuses the login of user {user or 'default'}; check {source}")
+
+
+def user_of(plan: ServicePlan) -> str:
+    return plan.params.get("user") or _product_of(plan)
+
+
+def rundir_of(plan: ServicePlan) -> str:
+    return plan.params.get("rundir") or f"/var/run/{_product_of(plan)}"
+
+
+def socket_of(plan: ServicePlan, config: redis_config.Config) -> str:
+    """Redis has only one Unix socket, so the built-in agent shares one that is configured."""
+    if path := config.get("unixsocket"):
+        return str(Path(config.get("dir", ""), path))
+    name = f"{plan.name}.sock" if plan.is_builtin else plan.params.get("socket_name", "redis.sock")
+    return f"{rundir_of(plan)}/{name}"
+
+
+def _product_of(plan: ServicePlan) -> str:
+    return redis_config.product_of(plan.params) if plan.is_builtin else "redis"
+
+
+def _check_serving(reply: str) -> None:
+    for start, health in SIGNS_OF_LIFE.items():
+        if reply.startswith(start):
+            raise NotServingError(health, reply[1:].partition("\r")[0])
+
+
+def _can_evict(info: str) -> bool:
+    if "\nmaxmemory_policy:volatile" in info:
+        return bool(HAS_EXPIRING_KEYS.search(info))
+    return "\nmaxmemory_policy:noeviction" not in info

@@ -1,4 +1,4 @@
-"""Removes the zeros that a power failure leaves at the end of the append-only file of Redis 7.
+"""Removes the zeros that a power failure leaves at the end of the append-only file of Redis.
 
 A file system can store the new size of a file before its data. Any sync on it makes that likely,
 such as that of the stamp. Redis loads a log that ends early, but refuses one that ends in zeros.
@@ -8,23 +8,18 @@ zeros, the log ends up shorter than its stamp records, and the instance loses it
 """
 
 import fcntl
-import glob
 import os
 import pwd
-import re
 import signal
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
-from watchdog.resources.services import stamp_file
+from watchdog.resources.services import redis_config, stamp_file
 
-DIRECTIVE: Final = re.compile(
-    r"""^[ \t]*(include|dir|appenddirname|appendfilename)[ \t]+(["']?)(.+?)\2[ \t]*$""",
-    re.MULTILINE | re.IGNORECASE,
-)
-INCLUDE_DEPTH_MAX: Final = 8
+SNAPSHOT_MAGIC: Final = b"REDIS"
+CHECKSUM_SIZE: Final = 8
 BLOCK_SIZE: Final = 1 << 16
 
 
@@ -37,22 +32,29 @@ def trim(config: Path, user: str) -> int:
 
     The server's account `user` controls the path, so only a file of that account is changed.
     """
-    found = {"dir": "", "appenddirname": "appendonlydir", "appendfilename": "appendonly.aof"}
-    found |= _directives(config, INCLUDE_DEPTH_MAX)
-    manifest = Path(found["dir"], found["appenddirname"], f"{found['appendfilename']}.manifest")
-    if not (manifest.is_absolute() and (log := stamp_file.last_log(manifest))):
+    if not (log := _current_log(redis_config.read(config))):
         return 0
-    descriptor = os.open(log[0], os.O_RDWR | os.O_NOFOLLOW | os.O_NONBLOCK)
+    descriptor = os.open(log, os.O_RDWR | os.O_NOFOLLOW | os.O_NONBLOCK)
     try:
         last = os.pread(descriptor, 1, max(0, os.fstat(descriptor).st_size - 1))
         return _remove_zeros(descriptor, user) if last == b"\0" else 0
     except OSError as error:
         raise NotTrimmedError(
-            f"cannot remove the zeros at the end of {log[0]}: {error.strerror or error}; "
+            f"cannot remove the zeros at the end of {log}: {error.strerror or error}; "
             f"if Redis does not start, run `redis-check-aof --fix` on that file"
         ) from error
     finally:
         os.close(descriptor)
+
+
+def _current_log(config: redis_config.Config) -> Path | None:
+    single = Path(config.get("dir", ""), config.get("appendfilename", "appendonly.aof"))
+    directory = single.parent / config.get("appenddirname", "appendonlydir")
+    if not single.is_absolute():
+        return None
+    if not os.path.lexists(manifest := directory / f"{single.name}.manifest"):
+        return single  # before version 7
+    return log[0] if (log := stamp_file.last_log(manifest)) else None
 
 
 def _remove_zeros(descriptor: int, user: str) -> int:
@@ -60,7 +62,7 @@ def _remove_zeros(descriptor: int, user: str) -> int:
         raise OSError(f"it does not belong to {user}")
     with _exclusive(descriptor):
         size = os.fstat(descriptor).st_size
-        if (end := _end_of_data(descriptor, size)) < size:
+        if (end := _end_of_snapshot(descriptor, _end_of_data(descriptor, size), size)) < size:
             os.ftruncate(descriptor, end)
     return size - end
 
@@ -84,25 +86,24 @@ def _exclusive(descriptor: int) -> Iterator[None]:
         fcntl.fcntl(descriptor, fcntl.F_SETLEASE, fcntl.F_UNLCK)
 
 
-def _directives(config: Path, depth: int) -> dict[str, str]:
-    found: dict[str, str] = {}
-    text = config.read_text(encoding="utf-8", errors="surrogateescape").replace("\0", "")
-    for name, _, value in DIRECTIVE.findall(text):
-        if name.lower() != "include":
-            found[name.lower()] = value
-        elif depth and value.startswith("/"):
-            for path in sorted(glob.glob(value)):  # noqa: PTH207 the pattern is absolute
-                found |= _directives(Path(path), depth - 1)
-        else:
-            raise OSError(f"cannot follow `include {value}`")
-    return found
-
-
 def _end_of_data(descriptor: int, size: int) -> int:
     for offset in reversed(range(0, size, BLOCK_SIZE)):
         if data := os.pread(descriptor, BLOCK_SIZE, offset).rstrip(b"\0"):
             return offset + len(data)
     return 0
+
+
+def _end_of_snapshot(descriptor: int, end: int, size: int) -> int:
+    """Extend `end` over zeros that may belong to the checksum of a snapshot.
+
+    Before version 7, the log begins with a snapshot, which ends with 0xFF and 8 bytes of checksum.
+    A command can end like that too. Zeros then stay, and Redis may ask for a repair.
+    """
+    if os.pread(descriptor, len(SNAPSHOT_MAGIC), 0) != SNAPSHOT_MAGIC:
+        return end
+    start = max(0, end - CHECKSUM_SIZE)
+    marker = os.pread(descriptor, end - start, start).rfind(b"\xff")
+    return end if marker < 0 else min(size, start + marker + 1 + CHECKSUM_SIZE)
 
 
 def _uid_of(user: str) -> int | None:

@@ -84,3 +84,14 @@ def test_the_directory_is_not_guessed_if_an_include_cannot_be_followed(log, path
     log.with_name("b.more").write_text(f"include {path.format(log.parent)}\n")
     with pytest.raises(OSError, match="cannot follow"):
         trim(log.with_name("conf"), "redis")
+
+
+@pytest.mark.parametrize("zeros", [0, 3, 100])
+@pytest.mark.parametrize(
+    "data",
+    [COMMAND, b"REDIS\xff12345678" + COMMAND, b"REDIS\xff1234567\0", b"REDIS\xff" + bytes(8)],
+)
+def test_the_single_log_of_redis_6_is_trimmed_but_keeps_the_checksum(log, data, zeros):
+    log.with_name("a.manifest").unlink()
+    log.with_name("a").write_bytes(data + bytes(zeros))
+    assert trim(log.with_name("conf"), "redis") == zeros

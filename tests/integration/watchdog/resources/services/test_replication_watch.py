@@ -31,7 +31,7 @@ OWN_WRITE = {"written": "0-2-9", "applied": "0-1-8,0-2-9"}
 
 def followed_after(folder, links, *, password=b"", agent="redis"):
     """Poll once for each state in `links`; return the node that the replica then follows."""
-    (folder / "conf").write_bytes(b"# requirepass no\n requirepass %b \n" % password)
+    (folder / "conf").write_bytes(b"# requirepass no\n requirepass '%b' \n" % password)
     params = {"rundir": str(folder), "socket_name": "s", "config": str(folder / "conf")}
     params["client_binary"] = "false"
     plan = ServicePlan("db", agent, "ocf", f"/agents/{agent}", params, where="promoted")
@@ -39,12 +39,15 @@ def followed_after(folder, links, *, password=b"", agent="redis"):
     planner = ServicePlanner("alpha", "::1", [service], ServicesPayload(), has_fence=False)
 
     async def answer(reader, writer):
-        request = await reader.readuntil(b"QUIT\r\n")
-        is_allowed = not password or b"\r\n%b\r\n" % password in request
-        info = b"$99\r\nrole:slave\r\nmaster_link_status:%b\r\n" % link
-        info += b"master_replid:0123456789abcdef\r\nmaster_repl_offset:1\r\n"
-        writer.write(b"+OK\r\n" * request.count(b"AUTH"))
-        writer.write(info if is_allowed else b"-NOAUTH Authentication required.\r\n")
+        is_allowed = not password
+        while request := await reader.read(1000):
+            is_allowed |= b"\r\n%b\r\n" % password in request
+            info = b"role:slave\r\nmaster_link_status:%b\r\n" % link
+            info += b"master_replid:0123456789abcdef\r\nmaster_repl_offset:1\r\n"
+            reply = b"$%d\r\n%b\r\n" % (len(info), info) if is_allowed else b"-NOAUTH\r\n"
+            writer.write(reply * request.count(b"*"))
+            if is_allowed and b"AUTH" not in request:
+                break
         writer.close()
 
     async def story():

@@ -1,0 +1,83 @@
+"""Finds the installation of Redis or Valkey, and reads its configuration as the server does.
+
+The files hold passwords, so no error quotes a line. They belong to the server's account, so their
+number and size are limited.
+"""
+
+import glob
+import os
+import re
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Final
+
+CONFIGS: Final = ("/etc/redis.conf", "/etc/redis/redis.conf", "/etc/valkey/valkey.conf")
+FILES_MAX: Final = 100
+FILE_SIZE_MAX: Final = 1 << 22
+WORD: Final = re.compile(rb"""\s*+([^\s"']*+)(?:"((?:\\.|[^"\\])*+)"|'((?:\\'|[^'])*+)')?(?!\S)""")
+ESCAPE: Final = re.compile(rb"\\(?:x([0-9a-fA-F]{2})|(.))")
+CONTROLS: Final = {b"n": b"\n", b"r": b"\r", b"t": b"\t", b"b": b"\b", b"a": b"\a"}
+
+Config = Mapping[str, str]
+"""The first argument of each directive's last occurrence. A renamed command has the key
+`rename-command NAME`, in lower case."""
+
+
+def path_of(params: Mapping[str, str]) -> Path:
+    return Path(params.get("config") or next(filter(os.path.exists, CONFIGS), CONFIGS[1]))
+
+
+def product_of(params: Mapping[str, str]) -> str:
+    """Return the name after which distributions call the program, its account and directories."""
+    return "valkey" if "valkey" in (params.get("bin") or str(path_of(params))) else "redis"
+
+
+def read(path: Path) -> Config:
+    """Read `path` with the files that it includes. Raises OSError."""
+    found: dict[str, str] = {}
+    _load(path, found, iter(range(1, FILES_MAX)))
+    return found
+
+
+def words_of(line: bytes) -> list[str]:
+    """Split a line, and resolve its quotes. Return [] if they are unbalanced."""
+    words, offset, line = [], 0, line.strip()
+    while offset < len(line):
+        if not (word := WORD.match(line, offset)):
+            return []
+        bare, double, single = word.groups(b"")
+        quoted = ESCAPE.sub(_unescaped, double) + single.replace(b"\\'", b"'")
+        words.append(os.fsdecode(bare + quoted).replace("\0", ""))
+        offset = word.end()
+    return words
+
+
+def _unescaped(escape: re.Match[bytes]) -> bytes:
+    return bytes([int(escape[1], 16)]) if escape[1] else CONTROLS.get(escape[2], escape[2])
+
+
+def _load(path: Path, found: dict[str, str], budget: Iterator[int]) -> None:
+    with open(path, "rb", opener=lambda name, flags: os.open(name, flags | os.O_NONBLOCK)) as file:
+        lines = (file.read(FILE_SIZE_MAX) or b"").split(b"\n")
+    for line in lines:
+        if line.lstrip().startswith(b"#") or len(words := words_of(line)) < 2:
+            continue
+        name, value = words[0].lower(), words[1]
+        if name == "include":
+            for other in _included(Path(found.get("dir", ""), value)):
+                if not (other.is_absolute() and other.exists() and next(budget, 0)):
+                    raise OSError(
+                        f"cannot follow `include {value}` in {path}; give it the absolute path "
+                        "of a file that exists, and does not include itself"
+                    )
+                _load(other, found, budget)
+        elif name == "rename-command":
+            found[f"{name} {value.lower()}"] = words[-1]
+        else:  # `dir` changes the working directory at once
+            found[name] = str(Path(found.get(name, ""), value)) if name == "dir" else value
+
+
+def _included(pattern: Path) -> list[Path]:
+    if not pattern.is_absolute() or set(str(pattern)).isdisjoint("*?["):
+        return [pattern]
+    return [*map(Path, sorted(glob.glob(str(pattern))))]  # noqa: PTH207 the pattern is absolute
