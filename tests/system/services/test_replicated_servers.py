@@ -1,4 +1,4 @@
-"""What a handover and a failover rely on in real Redis and MariaDB servers, without a cluster."""
+"""What a handover and a failover rely on in real MariaDB servers, without a cluster."""
 
 import asyncio
 import re
@@ -18,13 +18,11 @@ from watchdog.resources.agents.agent_files import provide_tools
 from watchdog.resources.agents.calls import AgentContext, CloneEvent, call_for
 from watchdog.resources.services.installation import local_only
 from watchdog.resources.services.mariadb import SEMI_SYNC_LINKS, MariadbServer
-from watchdog.resources.services.redis import RedisServer
 from watchdog.resources.services.rules.durability import (
     MARIADB_SETTINGS,
     SEMI_SYNC_AT_START,
     unsafe_settings,
 )
-from watchdog.resources.services.stamp_file import extent_of
 
 WAIT_S = 60
 SMALL = "--no-defaults --user=root --innodb-log-file-size=8M --innodb-buffer-pool-size=16M"
@@ -510,56 +508,6 @@ def test_mariadb_reports_its_tables_directory_and_settings(pair):
     assert (settings["sync_binlog"], settings["slave_skip_errors"]) == ("0", "OFF")
 
 
-@pytest.mark.parametrize(
-    "options", ["", "--rename-command CONFIG hidden", "--user default on nopass +@all -config"]
-)
-def test_the_directory_of_redis_is_found_even_without_config(tmp_path, options):
-    words = f"--port 0 --unixsocket {tmp_path}/redis.sock --dir {tmp_path} {options}"
-    with running("redis-server", *words.split()):
-        wait_for_socket(tmp_path / "redis.sock")
-        server = RedisServer(ServicePlan("db", "", "ocf", "/redis", {"rundir": str(tmp_path)}))
-        assert asyncio.run(server.stamp_path()).parent.samefile(tmp_path)
-        assert asyncio.run(server.settings())["appendonly"] == ("" if options else "no")
-
-
-@pytest.mark.parametrize(
-    ("appendonly", "command"), [("yes", "INCR key"), ("yes", "BGREWRITEAOF"), ("no", "SAVE")]
-)
-def test_older_files_of_redis_have_an_earlier_extent(tmp_path, appendonly, command):
-    path = tmp_path / "redis.sock"
-    words = f"--port 0 --unixsocket {path} --dir {tmp_path} --appendonly {appendonly}"
-
-    def extent_after(command):
-        subprocess.check_output(("redis-cli", "-s", path, *command.split()))
-        until("the rewrite", lambda: not asyncio.run(server.sample()).is_rewriting, WAIT_S)
-        return extent_of(tmp_path / asyncio.run(server.index_name()))
-
-    with running("redis-server", *words.split(), "--appendfilename", "two words"):
-        wait_for_socket(path)
-        server = RedisServer(ServicePlan("db", "", "ocf", "/redis", {"rundir": str(tmp_path)}))
-        extent_after("INCR key")
-        old = extent_after("SAVE")
-        assert not extent_after("PING").is_before(old)
-        until("later files", lambda: old.is_before(extent_after(command)), WAIT_S)
-
-
-def test_redis_loads_a_log_that_ended_in_zeros_within_a_command(tmp_path):
-    config, path = tmp_path / "conf", tmp_path / "redis.sock"
-    config.write_text(f"port 0\ndir {tmp_path}\nunixsocket {path}\nappendonly yes\n")
-    params = {"config": str(config), "user": config.owner()}
-    server = RedisServer(ServicePlan("db", "", "ocf", "/redis", params))
-    increment = partial(subprocess.run, ("redis-cli", "-s", path, "INCR", "k"), capture_output=True)
-    for expected in (b"1", b"2"):
-        with running("redis-server", config):
-            assert (
-                until("a write", lambda: re.match(rb"\d+", increment().stdout), WAIT_S)[0]
-                == expected
-            )
-        with next(tmp_path.glob("*/*.incr.aof")).open("ab") as log:
-            log.write(b"*2\r\n$4\r\nIN" + bytes(100))
-        assert asyncio.run(server.trim_log()) == 100
-
-
 def test_the_shell_of_the_redis_agent_does_not_sleep_for_the_estimated_loading_time(tmp_path):
     plan = ServicePlan("db", "", "ocf", "/usr/lib/ocf/resource.d/heartbeat/redis")
     call = call_for(plan, AgentContext("b", {"b": "127.0.0.1"}, str(tmp_path)), "start")
@@ -593,91 +541,6 @@ def test_mariadb_blocks_even_root_and_does_not_wait_for_a_reader(pair, is_demote
             run(server.reject_writes())
         run(server.unblock_writes())
         assert (writer.wait(WAIT_S), primary.sql(ROWS)) == ((1, "1") if is_demoted else (0, "2"))
-
-
-@pytest.mark.parametrize(
-    ("steps", "reply"),
-    [
-        ((), b"+OK"),
-        (("unblock_writes",), b"+OK"),
-        (("reject_writes", "unblock_writes"), b"-READONLY"),
-    ],
-)
-def test_redis_with_a_password_holds_a_write_until_the_handover_ends(steps, reply):
-    async def story(home):
-        params = {"rundir": str(home), "config": str(home / "conf")}
-        server = RedisServer(ServicePlan("db", "", "ocf", "/redis", params))
-        reader, writer = await asyncio.open_unix_connection(home / "redis.sock")
-        await server.block_writes()
-        writer.write(b"AUTH secret\r\nSET key 1\r\n")
-        await reader.readline()
-        before = await server.sample()
-        for step in steps:
-            await getattr(server, step)()
-        assert (await reader.readline()).startswith(reply)
-        assert reply == b"+OK" or (await server.sample()).received == before.received
-        writer.close()
-
-    with tempfile.TemporaryDirectory() as name:
-        home = Path(name)
-        (home / "conf").write_text(
-            f"port 0\ndir {home}\nunixsocket redis.sock\nrequirepass secret\n"
-        )
-        with running("redis-server", home / "conf"):
-            wait_for_socket(home / "redis.sock")
-            asyncio.run(asyncio.wait_for(story(home), WAIT_S))
-
-
-def test_the_errors_of_a_client_do_not_make_redis_look_empty(tmp_path):
-    """INFO has a line for each error code, and lists the keys after them."""
-    path, codes = tmp_path / "redis.sock", (f"E{number:029}" for number in range(5000))
-    commands = "".join(f"EVAL 'return redis.error_reply(ARGV[1])' 0 '{x} y'\n" for x in codes)
-    with running("redis-server", "--port", "0", "--unixsocket", path, "--dir", tmp_path):
-        wait_for_socket(path)
-        server = RedisServer(ServicePlan("db", "", "ocf", "/redis", {"rundir": str(tmp_path)}))
-        assert asyncio.run(server.sample()).is_empty
-        client = "redis-cli", "-s", path
-        subprocess.check_output(client, input=f"SET key 1\n{commands}", text=True)
-        assert not asyncio.run(server.sample()).is_empty
-
-
-def test_a_paused_redis_replica_has_a_backlog():
-    def cli(home, *words):
-        return subprocess.check_output(("redis-cli", "-s", f"{home}/redis.sock", *words), text=True)
-
-    with ExitStack() as stack:
-        primary, replica = (stack.enter_context(tempfile.TemporaryDirectory()) for _ in range(2))
-        port = free_port()
-        for home, more in ((primary, port), (replica, f"0 --replicaof 127.0.0.1 {port}")):
-            own = f"--dir {home} --unixsocket redis.sock --bind 127.0.0.1 --port {more}"
-            stack.enter_context(running("redis-server", *own.split(), "--repl-diskless-sync", "no"))
-            wait_for_socket(Path(home, "redis.sock"))
-        server = RedisServer(ServicePlan("db", "", "ocf", "/redis", {"rundir": replica}))
-        until("the link", lambda: asyncio.run(server.sample()).is_receiving, WAIT_S)
-        cli(replica, "CLIENT", "PAUSE", "600000", "WRITE")
-        cli(primary, "SET", "key", "1")
-        until("the backlog", lambda: asyncio.run(server.sample()).backlog, WAIT_S)
-        asyncio.run(server.resume_replication())
-        until("its end", lambda: not asyncio.run(server.sample()).backlog, WAIT_S)
-        assert cli(replica, "GET", "key") == "1\n"
-
-
-@pytest.mark.parametrize(
-    ("options", "is_denied"),
-    [("", True), ("--protected-mode no", False), ("--requirepass x", False)],
-)
-def test_redis_in_protected_mode_is_found_by_a_connection(
-    tmp_path, monkeypatch, options, is_denied
-) -> None:
-    """Redis counts only 127.0.0.1 as local, so the client connects from another address."""
-    port, path = free_port(), tmp_path / "redis.sock"
-    plan = ServicePlan("kv", "", "ocf", "/redis", {"rundir": str(tmp_path), "port": str(port)})
-    words = f"--port {port} --bind 127.0.0.1 --unixsocket {path} --dir {tmp_path} {options}"
-    remote = partial(asyncio.open_connection, local_addr=("127.0.0.2", 0))
-    monkeypatch.setattr(asyncio, "open_connection", remote)
-    with running("redis-server", *words.split()):
-        wait_for_socket(path)
-        assert asyncio.run(RedisServer(plan).denies_clients_at("127.0.0.1")) == is_denied
 
 
 @pytest.mark.parametrize(

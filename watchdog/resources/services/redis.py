@@ -224,7 +224,8 @@ class RedisServer:
         if not reply.startswith("-") or reply.startswith(tolerated):
             return reply
         if reply.startswith("-ERR unknown command"):
-            raise OSError(f"Redis has no command {command.split(maxsplit=1)[0]}; remove its `rename-command`")
+            name = command.partition(" ")[0]
+            raise OSError(f"Redis has no command {name}; remove its `rename-command`")
         raise OSError(reply[1:].partition("\r")[0])
 
     async def _send(self, command: str) -> str:
