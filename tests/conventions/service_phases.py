@@ -3,7 +3,7 @@
 import sys
 from typing import get_args
 
-from watchdog.resources.services.rules import phases, rank, recorder, transitions
+from watchdog.resources.services.rules import fallback, phases, rank, recorder, transitions
 
 INTRODUCTION = """# Phases of the service runner
 
@@ -34,6 +34,7 @@ def render():
         INTRODUCTION,
         *_section("A service", _diagram(transitions.SERVICE), heading, phases.Phase),
         *_section("The record", _diagram(transitions.RECORD), heading, recorder.Phase),
+        *_section("Synchronous fallback", _diagram(transitions.FALLBACK), heading, fallback.Phase),
         *_section("The local data", roles, "Role | The instance", rank.Role),
     ]
     return "\n".join(lines)

@@ -292,6 +292,10 @@ _WorkloadWarning = Literal[
     "service_not_caught_up",
     # a [DRBD](../replication.md#drbd) primary goes on without its secondary, which cannot take over
     "drbd_peer_outdated",
+    # MariaDB [commits without its replica](mariadb-fallback.md), which is outdated
+    "service_fallback_began",
+    # its wait for the replica could not be read or changed: `why`. This is retried
+    "service_fallback_failed",
     # `drbdsetup` has failed, or the fence-peer handler could not be installed
     "drbd_command_failed",
     # an OCF attribute was refused, or could not be sent or stored
@@ -495,10 +499,13 @@ _WorkloadInfo = Literal[
     "place",
     # the keeper has entered a [`phase`](../internals/keeper-phases.md): `was`
     "keeper_phase",
-    # `service`, or its record of replicas, has entered a
+    # `service`, its record of replicas or its fallback has entered a
     # [`phase`](../internals/service-phases.md): `was`
     "service_phase",
     "service_record_phase",
+    "service_fallback_phase",
+    # MariaDB's commits wait for the replica again, which has all earlier ones
+    "service_fallback_ended",
     # when `subject` ceased to be the coordinator, PostgreSQL or `service` had not served `for_ms`
     "primary_was_down",
     "service_was_down",

@@ -92,7 +92,8 @@ class ServicePlan:
         """The settings that cannot change without a restart of the service."""
         params = sorted(self.params.items())
         files = self.target, self.pid_file, self.unit, *filter(None, [self.data_dir])
-        return self.kind, *files, params, self.where, self.shared_storage
+        fallback = ["fallback"] * self.synchronous_fallback  # stored identities lack this item
+        return self.kind, *files, params, self.where, self.shared_storage, *fallback
 
     @property
     def is_notified(self) -> bool:
@@ -120,6 +121,11 @@ class ServicePlan:
     @property
     def is_redis(self) -> bool:
         return self.engine == "redis"
+
+    @property
+    def excludes_replicas(self) -> bool:
+        """True if the primary writes without a replica only once that cannot take over."""
+        return self.is_drbd or self.synchronous_fallback
 
     @property
     def is_drbd(self) -> bool:

@@ -125,7 +125,7 @@ class MariadbServer:
         sample = sample_of(status)
         is_replicating = sample.is_receiving and not (sample.is_detached or sample.is_stopped)
         self.source = status.get("Master_Host", "") if is_replicating else ""
-        latest, suffix = _position(status.get("written", "")), f"-{status.get('server_id')}"
+        latest, suffix = position_of(status.get("written", "")), f"-{status.get('server_id')}"
         self.own_writes = {key: n for key, n in latest.items() if key.endswith(suffix)}
         if self._limit.raised and not await self.has_waiting_commits():
             await self._query(f"SET GLOBAL max_connections = {await self._usual_limit()}")
@@ -325,8 +325,8 @@ def sample_of(status: Mapping[str, str]) -> ReplicationSample:
     """Convert the result of the `STATUS` query into MariaDB's replication position and state."""
     is_replica = status.get("is_writable") == "0" and "Slave_SQL_Running" in status
     relayed = status.get("Gtid_IO_Pos", "") if is_replica else ""
-    received = _position(f"{status.get('written')},{relayed}")
-    applied = _position(status.get("applied", ""))
+    received = position_of(f"{status.get('written')},{relayed}")
+    applied = position_of(status.get("applied", ""))
     if not is_replica:
         is_detached = status.get("is_writable") == "0"
         why = DETACHED if is_detached else ""
@@ -360,10 +360,10 @@ def sample_of(status: Mapping[str, str]) -> ReplicationSample:
         is_detached=io != "Yes",
         has_uncounted=has_uncounted,
         skipped_id=skipped_id,
-        own_logged=written_by(skipped_id, _position(status.get("logged", ""))),
+        own_logged=written_by(skipped_id, position_of(status.get("logged", ""))),
     )
 
 
-def _position(gtids: str) -> Position:
+def position_of(gtids: str) -> Position:
     found = ((stream, int(number)) for stream, number in GTID.findall(gtids))
     return dict(sorted(found))  # the highest number of each stream comes last

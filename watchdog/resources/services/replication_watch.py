@@ -19,6 +19,7 @@ from typing import Final, TypeVar
 from lifecheck.probes import outcomes
 from watchdog.log.writer import LogWriter
 from watchdog.resources.services import stamp_file
+from watchdog.resources.services.fallback_watch import FallbackWatch
 from watchdog.resources.services.mariadb import MariadbServer
 from watchdog.resources.services.redis import RedisServer
 from watchdog.resources.services.redis_log import NotTrimmedError
@@ -39,6 +40,7 @@ from watchdog.resources.services.rules.state import (
     merged,
     missing,
 )
+from watchdog.resources.services.semi_sync import SemiSync
 from watchdog.resources.services.stamp_keeper import StampKeeper
 from watchdog.resources.services.worker import Outcome
 from watchdog.timing import clock
@@ -86,6 +88,10 @@ class ReplicationWatch:
         self._apply: Callable[[events.Event], None] = partial(planner.apply, self._name)
         plan = service.plan
         self._server = client or (RedisServer(plan) if plan.is_redis else MariadbServer(plan))
+        self._fallback: FallbackWatch | None = None
+        if plan.synchronous_fallback and isinstance(self._server, MariadbServer):
+            semi_sync = SemiSync(self._server, owner)
+            self._fallback = FallbackWatch(plan.name, semi_sync, planner, log, wake)
         self._settings_ms = 0
         self._index_path: Path | None = None
         self._stamps = StampKeeper(service, planner, log, wake, owner, self)
@@ -103,6 +109,8 @@ class ReplicationWatch:
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._stamps.run())  # a slow disk must not delay the samples
             tasks.create_task(self._keep_checksum())
+            if self._fallback:
+                tasks.create_task(self._fallback.run())
             await self._keep_polling()
 
     async def _keep_checksum(self) -> None:
@@ -172,6 +180,8 @@ class ReplicationWatch:
 
     def step(self) -> None:
         """Poll faster while a handover or a failover waits for this server's position."""
+        if self._fallback:
+            self._fallback.step()
         planner, choice = self._planner, self._choice
         is_urgent = planner.catch_up.is_active or any(
             peer.payload and peer.payload.is_catching_up for peer in planner.election.peers
@@ -210,6 +220,9 @@ class ReplicationWatch:
         if job.verb == "follow" and await self._replicates_from(job.leader):
             return "running", ""
         loss = await self._prepare_promotion() if job.verb == "promote" else ""
+        fallback = self._fallback if job.verb == "promote" else None
+        if fallback and (why := await fallback.prepare_promotion()):
+            return "failed", why
         state, why = await run()
         await self._stamps.after(state)
         if (self._service.state, state) == ("promoted", "failed"):

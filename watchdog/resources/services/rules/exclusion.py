@@ -1,4 +1,4 @@
-"""Decides when a DRBD primary may write without its secondaries.
+"""Decides when a DRBD primary may write without its secondaries; `fallback` reuses this.
 
 With `fencing resource-and-stonith`, a primary that loses a connection suspends its writes and calls
 the fence-peer handler. A promotion without a connection waits for the handler too. That call makes
@@ -23,11 +23,14 @@ from watchdog.resources.services.rules.record import copies_of
 from watchdog.resources.services.rules.recorder import Recorder, cover_ms
 
 
-def is_binding(choice: PromotionChoice, kept: Recorder, election: ElectionState) -> bool:
+def is_binding(
+    choice: PromotionChoice, kept: Recorder, election: ElectionState, *, is_obeyed: bool
+) -> bool:
     """Return True if only an operator can promote another server with its present data.
 
     The quorums of a pair need not intersect, and a witness may keep no record. Each other server
-    must then have seen the record, or have been away for too long to trust its own copy.
+    must then have seen the record, or have been away for too long to trust its own copy. The same
+    applies unless the rule of `unheard_witness` is known to be obeyed.
     """
     record = kept.wanted
     is_written = record.is_alone and record.primary == election.me and kept.stored == record
@@ -38,7 +41,8 @@ def is_binding(choice: PromotionChoice, kept: Recorder, election: ElectionState)
     copies = copies_of(kept.name, election)
     informed = {node for node, x in copies.items() if x.record.key == record.key}
     if not (peer := election.pair_peer):
-        if election.is_quorum({x for x in informed if copies[x].is_stored} - {*record.exempt}):
+        storing = {x for x in informed if copies[x].is_stored} - {*record.exempt}
+        if is_obeyed and election.is_quorum(storing):
             return True
         if not kept.is_confirmed(election, ()):
             return False
@@ -55,7 +59,7 @@ def unheard_witness(choice: PromotionChoice, election: ElectionState) -> str:
     A vote can overtake the heartbeat that carries the last exclusion. The copies of the servers
     are recent, because they come with the answer to the probe.
     """
-    if not choice.service.plan.is_drbd or choice.rank.is_forced:
+    if not choice.service.plan.excludes_replicas or choice.rank.is_forced:
         return ""
     late = {
         x.name for x in election.peers if x.payload and x.payload.sees not in (None, election.me)

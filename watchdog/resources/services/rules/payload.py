@@ -247,6 +247,9 @@ class ServicesPayload(NamedTuple):
     """With `fence`: the sender's `StrayRecords`. Not sent up to 0.5.0."""
     unstopped: tuple[tuple[str, str], ...] = ()
     """Without `fence`: each (service, node) whose stop the sender awaits. Not sent up to 0.5.0."""
+    fallbacks: Mapping[str, bool] = {}
+    """For each service with `synchronous_fallback`: whether the sender, as its primary, has
+    outdated the replica. Not sent up to 0.5.0."""
 
     def shortened(self, why_size: int) -> "ServicesPayload":
         """Cut the messages, and mark the records' replicas as unknown.
@@ -297,6 +300,8 @@ class ServicesPayload(NamedTuple):
             del fields["strays"]
         if not self.unstopped:
             del fields["unstopped"]
+        if not self.fallbacks:
+            del fields["fallbacks"]
         return _encode(fields)
 
 
@@ -455,6 +460,7 @@ def read(text: str) -> ServicesPayload | None:
             unstopped=tuple(map(_stop, found.get("unstopped", ()))),
             failed={name: _typed(("",), [x])[0] for name, x in found.get("failed", {}).items()},
             ranks={name: _rank(row) for name, row in found.get("ranks", {}).items()},
+            fallbacks={name: x is True for name, x in found.get("fallbacks", {}).items()},
             active=_names(found.get("active")),
             replication={name: _sample(x) for name, x in found.get("replication", {}).items()},
             is_catching_up=found.get("is_catching_up") is True,

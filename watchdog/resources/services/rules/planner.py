@@ -355,10 +355,10 @@ class ServicePlanner:
         self.fencing.saved(stored.holders)
         self._step_promotion(promotion.Saved(stored.records))
 
-    def may_write_alone(self, name: str) -> bool:
-        """Return True if the DRBD primary `name` may go on without its secondaries."""
-        state = self.promotion
-        return exclusion.is_binding(state.choices[name], state.recorders[name], self.election)
+    def may_write_alone(self, name: str, *, is_obeyed: bool = True) -> bool:
+        """Return True if the synchronous primary `name` may go on without its replicas."""
+        choice, kept = self.promotion.choices[name], self.promotion.recorders[name]
+        return exclusion.is_binding(choice, kept, self.election, is_obeyed=is_obeyed)
 
     # --- results for the election
 

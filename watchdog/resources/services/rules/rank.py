@@ -151,7 +151,7 @@ class LocalData(NamedTuple):
     discarded: int = 0
     """The last epoch whose writes an operator has given up with `quorumdog service rejoin`."""
     unconnected: frozenset[str] = frozenset()
-    """The servers that are not known to receive the writes of the local DRBD primary."""
+    """The servers that are not known to receive the writes of the local synchronous primary."""
     is_excluding: bool = False
     """That primary has asked to write without them; see `exclusion`."""
 
@@ -194,7 +194,7 @@ def tracked(data: LocalData, facts: DataFacts) -> LocalData:
     rank = _with_stamp(_with_restarts(_with_news(data.rank, facts), data.role, facts), facts)
     rank = _with_successor(rank, facts)
     old, data = data.rank, data._replace(rank=rank, recorded=recorded)
-    if service.plan.is_drbd:
+    if service.plan.excludes_replicas:
         data = _with_peer_disks(data, facts)
     if service.status == "promoted" and service.epoch and not is_split(data, is_pair=facts.is_pair):
         rank, role = _as_primary(data, facts)
@@ -373,8 +373,9 @@ def _kept_up(
     source = facts.peers.get(node)
     if source is None or promotion_of(source.rank) != promotion:
         return rank, role
-    # Only a promoted DRBD instance reports who lags.
-    if not has_stalled and (source.row.state == "promoted" or not facts.service.plan.is_drbd):
+    # Only a promoted instance reports whom it has excluded.
+    may_be_excluded = source.row.state != "promoted" and facts.service.plan.excludes_replicas
+    if not (has_stalled or may_be_excluded):
         return _advanced(rank, source.rank.generation, source.rank.stamp), role
     return rank, role if source.rank.generation == rank.generation else Orphaned(role.progress)
 
@@ -390,7 +391,7 @@ def _following(
     if service.followed != facts.leader:  # also after a lost replication link
         return rank._replace(is_syncing=True), anew
     if drbd.may_be_behind(service.plan, service.agent.score) or (
-        is_lagging and service.plan.is_drbd
+        is_lagging and service.plan.excludes_replicas
     ):
         return rank._replace(is_syncing=True), anew
     if not service.is_measured:

@@ -258,12 +258,12 @@ class AgentVerdict(NamedTuple):
 
 
 class PeerDisks(Enum):
-    """What a DRBD primary knows about its secondaries; see `exclusion`."""
+    """What a synchronous primary knows about its replicas; see `exclusion` and `fallback`."""
 
     UNKNOWN = auto()
     CURRENT = auto()
     OUTDATED = auto()
-    """DRBD has asked to write without them."""
+    """It has asked to write without them."""
 
 
 class OutsideRestart(NamedTuple):

@@ -75,6 +75,11 @@ def payload_of(planner: ServicePlanner, boot_ms: int) -> ServicesPayload:
         replication={n: x.replication for n, x in planner.services.items() if x.is_measured},
         is_catching_up=planner.catch_up.is_active,
         records={name: x.copy for name, x in planner.promotion.recorders.items()},
+        fallbacks={
+            name: x.data.is_excluding
+            for name, x in planner.promotion.choices.items()
+            if x.service.plan.synchronous_fallback
+        },
         sees=(planner.election.coordinator or "") if planner.election.witnessed else None,
     )
 

@@ -3,6 +3,15 @@
 from types import UnionType
 from typing import Final, NamedTuple
 
+from watchdog.resources.services.rules.fallback import (
+    Alone,
+    Confirming,
+    Excluding,
+    Inactive,
+    Resuming,
+    Synchronous,
+    Unread,
+)
 from watchdog.resources.services.rules.phases import (
     Changing,
     Demoting,
@@ -50,6 +59,20 @@ RECORD: Final = (
     Transition(Claiming, Serving, "promoted"),
     Transition(Following | Relaying, Serving, "found promoted"),
     Transition(Relaying | Claiming | Serving, Following, "no lease, or a newer record may exist"),
+)
+FALLBACK: Final = (
+    Transition(Inactive, Synchronous, "about to be promoted"),
+    Transition(Inactive, Unread, "found promoted"),
+    Transition(Unread | Synchronous | Confirming | Alone, Excluding, "no replica confirms"),
+    Transition(Excluding, Alone, "commits do not wait"),
+    Transition(Alone, Resuming, "the replica is close"),
+    Transition(Unread | Excluding | Alone | Resuming, Confirming, "commits wait"),
+    Transition(Confirming, Synchronous, "the replica has the position"),
+    Transition(
+        Unread | Synchronous | Excluding | Alone | Resuming | Confirming,
+        Inactive,
+        "not the primary",
+    ),
 )
 
 
