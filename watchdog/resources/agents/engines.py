@@ -40,8 +40,22 @@ REDIS: Final = Engine(
 MARIADB: Final = Engine(
     units=("mariadb.service",),
     parameters={
-        "config": "the configuration file",
+        "replication_user": "the account with which replicas connect to the primary",
+        "replication_passwd": "its password",
+        "replication_port": "the port of all servers",
+        "replication_master_ssl_ca": "the CA that has signed the servers' certificates",
+        "replication_master_ssl_cert": "the replica's client certificate",
+        "replication_master_ssl_key": "its private key",
+        "replication_master_ssl_verify": "whether a replica verifies the primary's certificate",
+        "admin_user": "the account with which quorumdog manages the local server",
+        "admin_passwd": "its password",
+        "socket": "the server's Unix socket",
+        "client_binary": "the command-line client",
+        "binary": "without a unit: the server's program",
+        "config": "without a unit: the configuration file",
+        "user": "without a unit: the user that runs the server",
     },
+    required=("replication_user", "replication_passwd"),
 )
 
 ENGINES: Final = {"redis": REDIS, "mariadb": MARIADB}

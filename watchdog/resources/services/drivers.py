@@ -7,6 +7,7 @@ from watchdog.resources.agents.agent import Agent
 from watchdog.resources.agents.calls import AgentContext
 from watchdog.resources.agents.driver import Driver
 from watchdog.resources.services.mariadb import MariadbServer
+from watchdog.resources.services.mariadb_driver import MariadbDriver
 from watchdog.resources.services.redis import RedisServer
 
 Client = RedisServer | MariadbServer
@@ -32,4 +33,4 @@ def driver_of(plan: ServicePlan, client: Client | None) -> Driver | None:
     if isinstance(client, RedisServer):
         return None  # redis: RedisDriver(plan, client)
 
-    return None  # mariadb: MariadbDriver(plan, client)
+    return MariadbDriver(plan, client)

@@ -23,6 +23,11 @@ from watchdog.resources.services.rules.state import (
 from watchdog.timing import clock
 
 DETACHED: Final = "it is not connected to the primary"
+LINK_HINTS: Final = {
+    "1045": "check replication_user and its password",
+    "1593": "check that each server_id is unique",
+    "2026": "TLS needs a trusted certificate for its IP address",
+}
 LOCK_WAIT_S: Final = 4
 COMMIT_WAIT_S: Final = 2
 RETRY_MS: Final = 5_000
@@ -244,7 +249,7 @@ class MariadbServer:
 
     async def reject_writes(self) -> None:
         """Make the server read-only, and disconnect the clients, so that blocked commits fail."""
-        await self._query(f"SET GLOBAL read_only = ON; {KILL.format(CLIENTS)}")
+        await self.query(f"SET GLOBAL read_only = ON; {KILL.format(CLIENTS)}")
 
     async def unblock_writes(self) -> None:
         if self._has_lock:
@@ -342,7 +347,8 @@ def sample_of(status: Mapping[str, str]) -> ReplicationSample:
         )
     elif io != "Yes" and not missing(received, applied):
         code = status.get("Last_IO_Errno", "0")
-        why = DETACHED if code == "0" else f"{DETACHED}: error {code}; see SHOW SLAVE STATUS"
+        hint = LINK_HINTS.get(code, "see SHOW SLAVE STATUS")
+        why = DETACHED if code == "0" else f"{DETACHED}: error {code}; {hint}"
     read = status.get("Master_Log_File"), status.get("Read_Master_Log_Pos")
     executed = status.get("Relay_Master_Log_File"), status.get("Exec_Master_Log_Pos")
     is_idle = sql == "Yes" and status.get("busy") == "0"  # the rest is a partial transaction

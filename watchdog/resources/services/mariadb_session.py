@@ -25,6 +25,10 @@ NO_LISTENER: Final = ("(2)", "(111)")
 CONNECTION_LIMITS: Final = (1040, 1203, 1226)
 EARLY_LIMIT: Final = re.compile(r"\b1040 - ")
 """A client that wants TLS wraps an error that precedes the handshake in `CANNOT_CONNECT`."""
+BUILTIN_OPTIONS: Final = ("--skip-ssl", "--default-character-set=utf8mb4")
+"""From 11.4 on, the client would use TLS even on a Unix socket."""
+UNLOGGED: Final = ", sql_log_off = 1, slow_query_log = 0"
+"""MariaDB would log CHANGE MASTER with its password."""
 DEBIAN_SOCKET: Final = "/var/run/mysqld/mysqld.sock"
 OTHER_SOCKET: Final = "/var/lib/mysql/mysql.sock"
 
@@ -103,10 +107,10 @@ class MariadbSession:
         return await asyncio.create_subprocess_exec(
             *params.get("client_binary", "mariadb" if is_builtin else "mysql").split()[:1],
             *("--no-defaults", "--batch", "--unbuffered", "--skip-reconnect"),
-            *(["--skip-ssl"] if is_builtin else []),  # 11.4 would use TLS on the Unix socket
+            *(BUILTIN_OPTIONS if is_builtin else ()),
             "--binary-mode",  # disables client commands such as `system`
             "--delimiter=//",
-            "--init-command=SET sql_mode = '', autocommit = 1",
+            f"--init-command=SET sql_mode = '', autocommit = 1{UNLOGGED if is_builtin else ''}",
             f"--socket={params.get('socket') or await asyncio.to_thread(_default_socket)}",
             f"--user={params.get(f'{account}_user', 'root')}",
             env=ENVIRONMENT | {"MYSQL_PWD": params.get(f"{account}_passwd", "")},
