@@ -42,6 +42,7 @@ MARIADB: Final = Engine(
     parameters={
         "replication_user": "the account with which replicas connect to the primary",
         "replication_passwd": "its password",
+        "replication_passwd_file": "a file with that password",
         "replication_port": "the port of all servers",
         "replication_master_ssl_ca": "the CA that has signed the servers' certificates",
         "replication_master_ssl_cert": "the replica's client certificate",
@@ -49,13 +50,14 @@ MARIADB: Final = Engine(
         "replication_master_ssl_verify": "whether a replica verifies the primary's certificate",
         "admin_user": "the account with which quorumdog manages the local server",
         "admin_passwd": "its password",
+        "admin_passwd_file": "a file with that password",
         "socket": "the server's Unix socket",
         "client_binary": "the command-line client",
         "binary": "without a unit: the server's program",
         "config": "without a unit: the configuration file",
         "user": "without a unit: the user that runs the server",
     },
-    required=("replication_user", "replication_passwd"),
+    required=("replication_user",),
 )
 
 ENGINES: Final = {"redis": REDIS, "mariadb": MARIADB}

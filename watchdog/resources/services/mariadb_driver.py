@@ -14,7 +14,12 @@ from watchdog.plan.services import ServicePlan
 from watchdog.resources.agents.calls import CloneEvent
 from watchdog.resources.agents.driver import Launch, Role
 from watchdog.resources.services.mariadb import MariadbServer
-from watchdog.resources.services.mariadb_session import DEBIAN_SOCKET, SqlError, literal
+from watchdog.resources.services.mariadb_session import (
+    DEBIAN_SOCKET,
+    SqlError,
+    literal,
+    password_of,
+)
 from watchdog.resources.services.rules.durability import FOREVER_MS
 
 OPTIONS: Final = (
@@ -55,7 +60,8 @@ class MariadbDriver:
 
     def launch(self) -> Launch:
         params = self._params
-        source_options(params)  # refuses invalid parameters
+        source_options(params)  # both refuse invalid parameters
+        password_of(params, "admin")
         config = [f"--defaults-file={params['config']}"] if "config" in params else []
         socket = [f"--socket={params['socket']}"] if "socket" in params else []
         return Launch(
@@ -90,10 +96,10 @@ class MariadbDriver:
         await server.sample()
         if server.source == address:
             return
+        options = await asyncio.to_thread(source_options, self._params)
         await self._detach(may_discard=True)
-        change = f"CHANGE MASTER TO MASTER_HOST = {literal(address)}, "
         try:
-            await server.query(change + source_options(self._params))
+            await server.query(f"CHANGE MASTER TO MASTER_HOST = {literal(address)}, {options}")
         except SqlError as error:  # its text can quote a part of the password
             raise OSError(f"CHANGE MASTER fails with error {error.code}") from None
         await server.query(REPLICATE)
@@ -125,7 +131,7 @@ def source_options(params: Mapping[str, str]) -> str:
 
     All are given, because RESET SLAVE ALL keeps some of the earlier ones.
     """
-    port, password = params.get("replication_port", "3306"), params.get("replication_passwd", "")
+    port, password = params.get("replication_port", "3306"), password_of(params, "replication")
     files = {x: params.get(f"replication_master_ssl_{x}", "") for x in ("ca", "cert", "key")}
     verify = params.get("replication_master_ssl_verify", "true" if files["ca"] else "")
     if not (port.isascii() and port.isdecimal() and 0 < float(port) <= PORT_MAX):

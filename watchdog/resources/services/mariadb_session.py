@@ -8,6 +8,7 @@ import asyncio
 import contextlib
 import re
 from asyncio.subprocess import PIPE, Process
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
@@ -17,6 +18,7 @@ from watchdog.resources.agents.calls import ENVIRONMENT
 from watchdog.resources.services.rules.health import Health, NotServingError
 
 MARIADB_REPLY_SIZE_MAX: Final = 1 << 20
+PASSWORD_LINE_MAX: Final = 1024
 END: Final = b"end_of_reply\n1\n"
 ERROR: Final = re.compile(r"^ERROR (\d{1,5})\b", re.MULTILINE)
 CANNOT_CONNECT: Final = 2002
@@ -113,7 +115,7 @@ class MariadbSession:
             f"--init-command=SET sql_mode = '', autocommit = 1{UNLOGGED if is_builtin else ''}",
             f"--socket={params.get('socket') or await asyncio.to_thread(_default_socket)}",
             f"--user={params.get(f'{account}_user', 'root')}",
-            env=ENVIRONMENT | {"MYSQL_PWD": params.get(f"{account}_passwd", "")},
+            env=ENVIRONMENT | {"MYSQL_PWD": await asyncio.to_thread(password_of, params, account)},
             stdin=PIPE,
             stdout=PIPE,
             stderr=PIPE,
@@ -123,6 +125,23 @@ class MariadbSession:
 
 def _default_socket() -> str:
     return DEBIAN_SOCKET if Path(DEBIAN_SOCKET).exists() else OTHER_SOCKET
+
+
+def password_of(params: Mapping[str, str], account: str) -> str:
+    """Return the parameter ACCOUNT_passwd, or the first line of ACCOUNT_passwd_file."""
+    name = f"{account}_passwd"
+    if not (path := params.get(f"{name}_file")):
+        return params.get(name, "")
+    if name in params:
+        raise OSError(f"set either {name} or {name}_file")
+    try:
+        with Path(path).open(encoding="utf-8", errors="replace") as file:
+            password = file.readline(PASSWORD_LINE_MAX).removesuffix("\n")
+    except OSError as error:  # a FileNotFoundError would be taken for that of the socket
+        raise OSError(f"cannot read {name}_file: {error.strerror}") from None
+    if not password or {"\0", "\ufffd"} & set(password):
+        raise OSError(f"the first line of {name}_file must be the password, in UTF-8")
+    return password
 
 
 def error_of(errors: str) -> OSError:

@@ -7,6 +7,7 @@ from watchdog.plan.services import ServicePlan
 
 REDIS_SETTINGS: Final = ("appendonly", "appendfsync", "no-appendfsync-on-rewrite")
 MARIADB_SETTINGS: Final = (
+    "read_only",
     "sync_binlog",
     "innodb_flush_log_at_trx_commit",
     "log_slave_updates",
@@ -66,6 +67,8 @@ def _of_mariadb(plan: ServicePlan, values: Mapping[str, str]) -> Iterator[Unsafe
         yield UnsafeSetting("a failover", "log_slave_updates = ON")
     if values.get("slave_skip_errors", "OFF") != "OFF":
         yield UnsafeSetting("a failover", "slave_skip_errors = OFF")
+    if plan.is_builtin and values.get("read_only", "OFF") != "OFF":
+        return  # the promotion makes the remaining settings
     if not is_semi_sync:
         # `init_rpl_role` is not a variable. It shows only in this status.
         if values.get("Rpl_status", "").endswith("SLAVE"):
