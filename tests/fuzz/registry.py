@@ -39,6 +39,8 @@ PLACES: Final = {
     "postgresql-texts": "keeper:server_texts",
     "service-notes": "services:payloads",
     "meta-data": "services:agent_meta_data",
+    "redis-replies": "redis:replies",
+    "redis-config": "redis:lines",
     "agent-output": "services:agent_output",
     "mariadb-replies": "services:mariadb_replies",
     "echoes": "kernel:echoes",

@@ -55,6 +55,9 @@ class Redis:
         home = self.home = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         (home / "conf").write_text(f"port 0\ndir {home}\nunixsocket s\nINCLUDE 'more lines'\n")
         (home / "more lines").write_text("\n".join(lines))
+        (home / "password").write_text("secret\n")
+        params |= {"password_file": str(home / "password")} if params else {}
+        params["rundir"] = str(home)
         argv = "redis-server", home / "conf"
         self.process = stack.enter_context(running(*argv, restore_signals=False))  # for SIGXFSZ
         wait_for_socket(home / "s")
@@ -86,13 +89,15 @@ def test_a_password_is_read_as_the_server_reads_it(start, password):
 @pytest.mark.parametrize("default", ["off", "on nopass -@all"])
 def test_an_acl_user_logs_in(start, default):
     users = f"user default {default}", "user dog on >secret +info"
-    assert start(*users, acl_user="dog", password="secret").health() is Health.SERVING
+    assert start(*users, acl_user="dog").health() is Health.SERVING
 
 
 @pytest.mark.parametrize("line", ["user dog on >other", "rename-command AUTH ''"])
 def test_a_refused_login_names_the_parameters_but_not_the_password(start, line):
-    with pytest.raises(OSError, match=r"^Redis refuses the login of user dog; check .*`password`$"):
-        asyncio.run(start(line, acl_user="dog", password="secret").client.sample())
+    with pytest.raises(
+        OSError, match=r"^Redis refuses the login of user dog; check .*`password_file`$"
+    ):
+        asyncio.run(start(line, acl_user="dog").client.sample())
 
 
 def test_a_full_server_answers_the_kept_connection_even_after_timeouts(start):
@@ -296,7 +301,8 @@ def test_redis_in_protected_mode_is_found_by_a_connection(
 ) -> None:
     """Redis counts only 127.0.0.1 as local, so the client connects from another address."""
     port, path = free_port(), tmp_path / "redis.sock"
-    params = {"rundir": str(tmp_path), "port": str(port)}
+    params = {"rundir": str(tmp_path), "port": str(port), "config": str(tmp_path / "conf")}
+    (tmp_path / "conf").write_text(options.removeprefix("--"))
     words = f"--port {port} --bind 127.0.0.1 --unixsocket {path} --dir {tmp_path} {options}"
     is_denied &= b" v=6." not in subprocess.check_output(("redis-server", "-v"))  # `bind` ends it
     remote = partial(asyncio.open_connection, local_addr=("127.0.0.2", 0))

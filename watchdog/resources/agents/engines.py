@@ -34,6 +34,12 @@ REDIS: Final = Engine(
     units=("redis-server.service", "redis.service", "valkey-server.service", "valkey.service"),
     parameters={
         "config": "the configuration file",
+        "acl_user": "the ACL user as which quorumdog logs in",
+        "password_file": "a file with its password, instead of `requirepass`",
+        "port": "the port to which replicas connect",
+        "rundir": "the directory of the Unix socket",
+        "user": "the account that runs the server",
+        "bin": "the server's program, if there is no unit",
     },
 )
 

@@ -9,6 +9,7 @@ from watchdog.resources.agents.driver import Driver
 from watchdog.resources.services.mariadb import MariadbServer
 from watchdog.resources.services.mariadb_driver import MariadbDriver
 from watchdog.resources.services.redis import RedisServer
+from watchdog.resources.services.redis_driver import RedisDriver
 
 Client = RedisServer | MariadbServer
 
@@ -31,6 +32,6 @@ def driver_of(plan: ServicePlan, client: Client | None) -> Driver | None:
     if not plan.is_builtin or client is None:
         return None
     if isinstance(client, RedisServer):
-        return None  # redis: RedisDriver(plan, client)
+        return RedisDriver(plan, client)
 
     return MariadbDriver(plan, client)

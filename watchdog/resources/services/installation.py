@@ -345,9 +345,11 @@ async def local_only(service: ServicePlan, address: str) -> str:
     The fault would otherwise appear only after a promotion: replication works regardless, because
     the replica opens that connection itself.
     """
-    option, default = ("port", "6379") if service.is_redis else ("replication_port", "3306")
-    port = service.params.get(option, default)
+    port = service.params.get("replication_port", "3306")
     with suppress(OSError, ValueError):  # includes TimeoutError; the monitor reports a dead server
+        if service.is_redis:
+            with closing(RedisServer(service)) as redis:
+                port = await asyncio.wait_for(redis.port(), PERIOD_S)
         bound = [ip_address(one) for one, number in tcp_sockets.listeners() if str(number) == port]
         if not bound or ip_address(address).is_loopback:
             return ""

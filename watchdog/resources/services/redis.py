@@ -28,6 +28,7 @@ would freeze the server whenever DNS does not answer."""
 INFO: Final = "INFO replication\r\nINFO persistence\r\nINFO keyspace"
 """A full INFO has no size limit, because any client can add lines to the section `errorstats`.
 Before version 7, one command returns only one section."""
+PORT_SETTINGS: Final = ("port", "tls-port", "tls-replication")
 SIGNS_OF_LIFE: Final = {
     "-BUSY ": Health.BUSY,
     "-LOADING ": Health.LOADING,
@@ -61,9 +62,18 @@ class RedisServer:
         self._lock = asyncio.Lock()
 
     async def config(self) -> redis_config.Config:
-        return await asyncio.to_thread(
-            lambda: redis_config.read(redis_config.path_of(self._params))
-        )
+        return await asyncio.to_thread(redis_config.read, self._paths.config)
+
+    @property
+    def _paths(self) -> redis_config.Installation:
+        return redis_config.installation_of(self._plan)
+
+    async def port(self) -> str:
+        """Return the port to which replicas connect. It is the same on all nodes."""
+        if "port" in self._params or not self._plan.is_builtin:
+            return self._params.get("port", "6379")
+        running = {name: await self._setting(name) for name in PORT_SETTINGS}
+        return redis_config.replication_port(running if running["port"] else await self.config())
 
     async def health(self) -> Health:
         info = await self._ask(f"{INFO}\r\nINFO memory\r\nINFO clients")
@@ -105,6 +115,10 @@ class RedisServer:
 
     async def accept_writes(self) -> None:
         await self._ask("REPLICAOF NO ONE")
+
+    async def shut_down(self, option: str = "") -> None:
+        """Return only if the server has refused to exit."""
+        await self._ask(f"SHUTDOWN {option}", tolerated="-ERR Errors trying to SHUTDOWN")
 
     async def disconnect_clients(self) -> None:
         await self._ask("CLIENT KILL TYPE normal\r\nCLIENT KILL TYPE pubsub")
@@ -159,8 +173,8 @@ class RedisServer:
 
     async def trim_log(self) -> int:
         """Prepare a start after a power failure. Return the number of zero bytes removed."""
-        config = redis_config.path_of(self._params)
-        return await asyncio.to_thread(redis_log.trim, config, user_of(self._plan))
+        config = self._paths.config
+        return await asyncio.to_thread(redis_log.trim, config, self._paths.user)
 
     async def settings(self) -> dict[str, str]:
         return {name: await self._setting(name) for name in durability.REDIS_SETTINGS}
@@ -205,7 +219,7 @@ class RedisServer:
         """
         if "\r\nyes\r\n" not in await self._send("CONFIG GET protected-mode"):
             return False
-        reader, writer = await asyncio.open_connection(address, self._params.get("port", "6379"))
+        reader, writer = await asyncio.open_connection(address, await self.port())
         try:
             with suppress(OSError):  # the server may have closed the connection already
                 writer.write_eof()
@@ -225,8 +239,9 @@ class RedisServer:
             return reply
         if reply.startswith("-ERR unknown command"):
             name = command.partition(" ")[0]
-            raise OSError(f"Redis has no command {name}; remove its `rename-command`")
-        raise OSError(reply[1:].partition("\r")[0])
+            raise PermissionError(f"Redis has no command {name}; remove its `rename-command`")
+        error = PermissionError if reply.startswith("-NOPERM") else OSError
+        raise error(reply[1:].partition("\r")[0])
 
     async def _send(self, command: str) -> str:
         commands = [line.split() for line in command.encode().splitlines()]
@@ -253,8 +268,12 @@ class RedisServer:
         return reply
 
     async def _connect(self) -> RedisConnection:
-        config = await self.config() if self._plan.is_builtin else {}
-        connection = RedisConnection(socket_of(self._plan, config))
+        try:
+            connection = RedisConnection(self._paths.socket)
+        except NotServingError:
+            if not (path := await self._configured_socket()):
+                raise
+            connection = RedisConnection(path)
         try:
             if "acl_user" in self._params:  # the default user may need no password
                 await self._log_in(connection)
@@ -263,34 +282,30 @@ class RedisServer:
             raise
         return connection
 
+    async def _configured_socket(self) -> str:
+        """Redis has only one Unix socket, so the built-in agent shares that of the applications."""
+        with suppress(OSError):  # a start reports that
+            if self._plan.is_builtin and (config := await self.config()).get("unixsocket"):
+                return str(Path(config.get("dir", ""), config["unixsocket"]))
+        return ""
+
+    async def _password(self) -> bytes:
+        try:
+            if path := self._params.get("password_file"):
+                return (await asyncio.to_thread(Path(path).read_bytes)).rstrip(b"\r\n")
+            return os.fsencode((await self.config()).get("requirepass", ""))
+        except OSError as error:
+            raise PermissionError(f"cannot read the password of Redis: {error}") from None
+
     async def _log_in(self, connection: RedisConnection) -> None:
         user = self._params.get("acl_user", "")
-        password = self._params.get("password") or (await self.config()).get("requirepass", "")
-        words = ["AUTH", user, password] if user else ["AUTH", password]
-        _check_serving(reply := await connection.request([*map(os.fsencode, words)]))
+        login = [b"AUTH", *user.encode().split(), await self._password()]
+        _check_serving(reply := await connection.request(login))
         if reply.startswith("-"):  # it may quote the password
-            source = "`acl_user` and `password`" if self._plan.is_builtin else "`requirepass`"
-            raise OSError(f"Redis refuses the login of user {user or 'default'}; check {source}")
-
-
-def user_of(plan: ServicePlan) -> str:
-    return plan.params.get("user") or _product_of(plan)
-
-
-def rundir_of(plan: ServicePlan) -> str:
-    return plan.params.get("rundir") or f"/var/run/{_product_of(plan)}"
-
-
-def socket_of(plan: ServicePlan, config: redis_config.Config) -> str:
-    """Redis has only one Unix socket, so the built-in agent shares one that is configured."""
-    if path := config.get("unixsocket"):
-        return str(Path(config.get("dir", ""), path))
-    name = f"{plan.name}.sock" if plan.is_builtin else plan.params.get("socket_name", "redis.sock")
-    return f"{rundir_of(plan)}/{name}"
-
-
-def _product_of(plan: ServicePlan) -> str:
-    return redis_config.product_of(plan.params) if plan.is_builtin else "redis"
+            source = "`acl_user` and `password_file`" if self._plan.is_builtin else "`requirepass`"
+            raise PermissionError(
+                f"Redis refuses the login of user {user or 'default'}; check {source}"
+            )
 
 
 def _check_serving(reply: str) -> None:

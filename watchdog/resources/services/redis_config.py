@@ -9,7 +9,9 @@ import os
 import re
 from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
+
+from watchdog.plan.services import ServicePlan
 
 CONFIGS: Final = ("/etc/redis.conf", "/etc/redis/redis.conf", "/etc/valkey/valkey.conf")
 FILES_MAX: Final = 100
@@ -23,13 +25,30 @@ Config = Mapping[str, str]
 `rename-command NAME`, in lower case."""
 
 
-def path_of(params: Mapping[str, str]) -> Path:
-    return Path(params.get("config") or next(filter(os.path.exists, CONFIGS), CONFIGS[1]))
+class Installation(NamedTuple):
+    config: Path
+    program: str
+    user: str
+    rundir: str
+    socket: str
 
 
-def product_of(params: Mapping[str, str]) -> str:
-    """Return the name after which distributions call the program, its account and directories."""
-    return "valkey" if "valkey" in (params.get("bin") or str(path_of(params))) else "redis"
+def installation_of(plan: ServicePlan) -> Installation:
+    """Complete the parameters. Distributions name everything after either Redis or Valkey."""
+    params = plan.params
+    is_valkey = plan.is_builtin and "valkey" in params.get("bin", plan.unit)
+    configs = CONFIGS[::-1] if is_valkey else CONFIGS
+    config = params.get("config") or next(filter(os.path.exists, configs), CONFIGS[1])
+    name = "valkey" if plan.is_builtin and "valkey" in plan.unit + config else "redis"
+    rundir = params.get("rundir", f"/run/{name}")
+    socket = params.get("socket_name", f"{plan.name if plan.is_builtin else name}.sock")
+    program, user = params.get("bin", f"{name}-server"), params.get("user", name)
+    return Installation(Path(config), program, user, rundir, f"{rundir}/{socket}")
+
+
+def replication_port(config: Config) -> str:
+    has_tls = config.get("tls-replication", "").lower() == "yes"
+    return config.get("tls-port", "0") if has_tls else config.get("port", "6379")
 
 
 def read(path: Path) -> Config:
