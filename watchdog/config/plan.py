@@ -87,6 +87,7 @@ def resolve(
         "services": services_part(config, node),
         "witnessed": witnessed_part(config, node),
         "reloads_services": True,
+        "has_builtin_agents": True,
         "fence": fence_part(config),
         "options": plain_options(config),
         "node_process": {

@@ -98,6 +98,7 @@ def obstacles(running: PlanDocument, wanted: PlanDocument) -> Iterator[OptionPro
             )
     if can_reload_services(running):
         yield from fencing_obstacles(running, wanted)
+        yield from _agent_obstacles(running, wanted)
     elif bool(wanted.get("services")) != bool(running.get("services")):
         yield OptionProblem(
             ("service",),
@@ -320,6 +321,14 @@ def fencing_obstacles(running: PlanDocument, wanted: PlanDocument) -> Iterator[O
                 "a reload cannot add `fence` or `watchdog_device`",
                 RESTART,
             )
+
+
+def _agent_obstacles(running: PlanDocument, wanted: PlanDocument) -> Iterator[OptionProblem]:
+    for plan in () if "has_builtin_agents" in running else _services(wanted):
+        if plan.is_builtin or plan.hung_ms or plan.synchronous_fallback:
+            what = "built-in agents, `hang_timeout` and `synchronous_fallback` for services"
+            path = "service", plan.name
+            yield OptionProblem(path, f"the running daemon lacks {what}", OLDER_DAEMON, RESTART)
 
 
 def apply_services(plan: dict[str, Any], running: PlanDocument, wanted: PlanDocument) -> None:

@@ -75,7 +75,7 @@ class ServicePlan:
     status: Annotated[Literal["auto", "exit", "text"], PlainOption(), INLINE] = "auto"
     """Whether a script's `status` action is judged by its exit code or by its output."""
     hung_ms: Annotated[int | None, PlainOption("hang_timeout", key="hang_timeout"), LIVE] = None
-    synchronous_fallback: Annotated[bool, PlainOption()] = False
+    synchronous_fallback: Annotated[bool, PlainOption(), LIVE] = False
 
     @property
     def hang_timeout_ms(self) -> int:

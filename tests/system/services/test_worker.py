@@ -342,3 +342,13 @@ def test_a_broken_monitor_does_not_rule_out_a_known_stray_instance(bench: Bench)
     bench.agent()
     assert bench.run(AgentJob("monitor")) == ["stopped"]
     assert not bench.groups.has_stray()
+
+
+@pytest.mark.parametrize("verb", ["start", "promote"])
+def test_an_ocf_agent_that_waits_for_a_dead_redis_is_not_awaited(bench: Bench, verb: str) -> None:
+    bench.file = bench.directory / "redis"
+    script = f"[ $1 != start ] || {{ {DAEMON}; }}; [ $1 = {verb} ] || exit 0; sleep 1"
+    put_script(bench.file, f"cd {bench.directory}; {script}; kill $(cat pid); sleep 600")
+    jobs = [AgentJob("start"), AgentJob("promote", 1)][: 1 + (verb == "promote")]
+    options = {f"{verb}_timeout_ms": 3_600_000, "pid_file": str(bench.directory / "pid")}
+    assert bench.run(*jobs, where="promoted", **options)[-1] == "failed"

@@ -26,6 +26,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from watchdog.config.errors import OptionPath, OptionProblem
+from watchdog.config.local.builtin_agents import builtin_warnings, default_unit
 from watchdog.config.schema import Config, plain_values
 from watchdog.config.service_rules import is_on_shared_storage, start_order
 from watchdog.config.service_schema import AgentName, ServiceConfig
@@ -91,7 +92,9 @@ def service_plan(name: str, service: ServiceConfig) -> ServicePlan:
     agent = service.agent
     found = _describe(name, agent)
     meta = found if isinstance(found, AgentMetadata) else NO_META_DATA
-    named = service.unit or _default_unit(service)
+    named = service.unit or ""
+    if agent.kind == "builtin":
+        named = named or default_unit(agent.target, service.params)
     unit = unit_of(ServicePlan(name, *agent, unit=named))
     of_unit = _unit_limits_ms(unit) if unit else {}
 
@@ -140,7 +143,11 @@ def agent_problems(name: str, service: ServiceConfig) -> Iterator[OptionProblem]
         yield meta
         return
     if agent.kind == "systemd":
-        yield from _unit_problems(name, agent.target)
+        yield from _unit_problems(
+            name, agent.target, "use an OCF agent, an init script or a program"
+        )
+    elif agent.kind == "builtin" and service.unit:
+        yield from _unit_problems(name, service.unit, "remove `unit`")
     if service.where == "promoted" and not _can_promote(meta):
         what = f"{agent.text} has no actions `promote` and `demote`"
         yield OptionProblem(("service", name, "where"), what, "", "remove `where`")
@@ -186,6 +193,8 @@ def service_warnings(config: Config, node: str | None) -> Iterator[OptionProblem
                 "if this node is cut off or hangs, the next one does not wait for the agent's stop",
                 "set `fence` or `watchdog_device` in [cluster]",
             )
+        if plan.is_builtin:
+            yield from builtin_warnings(plan)
         meta = _describe(name, service.agent)
         if plan.kind == "ocf" and isinstance(meta, AgentMetadata):
             servers = [one for one in config.nodes if not config.is_witness(one)]
@@ -427,14 +436,6 @@ def _starts_at_boot(unit: ShownUnit, family: UnitFamily) -> bool:
     return is_wanted and unit.properties.get("UnitFileState") == "enabled"
 
 
-def _default_unit(service: ServiceConfig) -> str:
-    """Return the distribution's unit for a built-in agent; "" if there is none."""
-    if service.agent.kind != "builtin" or not SYSTEMD.is_dir():
-        return ""
-    shown = map(_unit_properties, ENGINES[service.agent.target].units)
-    return next((x["Id"] for x in shown if x.get("LoadState", "not-found") != "not-found"), "")
-
-
 def _unit_family(unit: str) -> UnitFamily:
     agent = Agent(ServicePlan("", "", "systemd", unit), calls.AgentContext("", {}, ""))
     asyncio.run(agent.show_unit())
@@ -456,11 +457,11 @@ def _unit_properties(unit: str) -> dict[str, str]:
     return unit_properties(asyncio.run(running.run(call)).output)
 
 
-def _unit_problems(name: str, unit: str) -> Iterator[OptionProblem]:
+def _unit_problems(name: str, unit: str, without_systemd: str) -> Iterator[OptionProblem]:
     path = ("service", name, "agent")
     if not SYSTEMD.is_dir():
         what = f"{unit} cannot be started: systemd does not run on this machine"
-        yield OptionProblem(path, what, "", "use an OCF agent, an init script or a program")
+        yield OptionProblem(path, what, "", without_systemd)
     elif (state := _unit_properties(unit).get("LoadState", "loaded")) != "loaded":
         what = f"systemd cannot load the unit {unit}: {state}"
         yield OptionProblem(path, what, "", f"correct the name, or see `systemctl status {unit}`")

@@ -329,7 +329,8 @@ class AgentTrial:
     def __init__(self, agent: Agent, on_step: Callable[[TrialStep], None]) -> None:
         self._agent = agent
         self._on_step = on_step
-        self._status, self._code = ("monitor", 7) if agent.service.kind == "ocf" else ("status", 3)
+        is_ocf = agent.service.kind in ("ocf", "builtin")
+        self._status, self._code = ("monitor", 7) if is_ocf else ("status", 3)
         self.violations = 0
         self.pid = 0
         """The main process while the service ran; 0 if none was found."""
@@ -374,6 +375,7 @@ class AgentTrial:
         self._expect("monitor", await agent.monitor(lowest), "running", DEMOTED)
 
     def _expect(self, title: str, result: AgentResult, state: State, rule: str) -> bool:
+        rule = f"expected the state {state}" if self._agent.service.is_builtin else rule
         broken = "" if result.state == state else rule.format(status=self._status, code=self._code)
         step = TrialStep(title, result, ". ".join(filter(None, (broken, result.advice))))
         self.violations += bool(step.violation)

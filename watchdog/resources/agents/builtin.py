@@ -28,9 +28,10 @@ from watchdog.timing.duration import format_ms
 
 POLL_S: Final = (0.01, 0.25)
 """The first and the longest pause between two questions to a server that is starting."""
-UNREACHABLE_MS: Final = 5_000
-"""How long a server may refuse connections after its unit has reported that it is ready."""
+UNREACHABLE_MS: Final = 10_000
+"""How long a start tolerates errors that suggest wrong parameters."""
 FOREIGN: Final = "a server that quorumdog did not start uses its socket; shut that down"
+NO_SIGN_OF_LIFE: Final = (Health.NOT_LISTENING, Health.UNKNOWN)
 TEXTS: Final = {
     "running": "it is read-only",
     "promoted": "it is the primary",
@@ -71,9 +72,12 @@ class BuiltinAgent:
         try:
             return await self._driver.role()
         except OSError as error:
-            if _is_absent(error) and await self.process.is_unit_down():
-                return "stopped"
-            raise
+            # Our process is gone. Only a sign of a foreign one could contradict that.
+            if isinstance(error, PermissionError) or health_of(error) not in NO_SIGN_OF_LIFE:
+                raise
+        if not await self.process.is_unit_down():
+            raise OSError(f"{self._service.unit} is active, but quorumdog has not started it")
+        return "stopped"
 
     async def _start(self, timeout_ms: int) -> None:
         process = self.process
@@ -92,13 +96,20 @@ class BuiltinAgent:
             raise OSError("it has started writable; its command must pass on all arguments")
 
     async def _first_role(self) -> Role:
-        (pause_s, longest_s), until_ms = POLL_S, clock.now_ms() + UNREACHABLE_MS
+        """Wait for a starting server. Only crash recovery and loading may take long."""
+        (pause_s, longest_s), excused_ms = POLL_S, clock.now_ms()
         while True:
             try:
                 return await self._driver.role()
+            except PermissionError:
+                raise
             except OSError as error:
-                is_late = bool(self._service.unit) and clock.now_ms() >= until_ms
-                if isinstance(error, PermissionError) or (is_late and _is_absent(error)):
+                health = health_of(error)
+                # A unit's start has already waited until the server listens.
+                may_recover = health is Health.NOT_LISTENING and not self._service.unit
+                if may_recover or health not in NO_SIGN_OF_LIFE:
+                    excused_ms = clock.now_ms()
+                elif clock.now_ms() - excused_ms >= UNREACHABLE_MS:
                     raise
             await asyncio.sleep(pause_s)
             pause_s = min(1.2 * pause_s, longest_s)
@@ -124,8 +135,3 @@ class BuiltinAgent:
                 await driver.notify(event, is_local=event.node == context.node)
             elif event.node != context.node:
                 await driver.follow(context.addresses.get(event.node, event.node))
-
-
-def _is_absent(error: OSError) -> bool:
-    is_refused = isinstance(error, FileNotFoundError | ConnectionRefusedError)
-    return is_refused or health_of(error) is Health.NOT_LISTENING

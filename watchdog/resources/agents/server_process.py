@@ -8,6 +8,7 @@ import asyncio
 import contextlib
 import os
 import pwd
+import shutil
 import signal
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -27,6 +28,7 @@ sh -c 'cat /proc/$$/stat >"$0" && exec "$@"' "$0" "$@" 2>&1 |
 """
 """Runs a command in the background. `$0` gets its identity, and `$0.output` its last words."""
 POLL_S: Final = 0.01
+OUTPUT_POLLS: Final = 30
 IDENTITY_POLLS: Final = 1_000
 
 
@@ -80,8 +82,11 @@ class ServerProcess:
 
     async def last_words(self) -> str:
         """Return what a server without a unit has printed about its exit."""
-        await asyncio.sleep(10 * POLL_S)  # `tail` writes only now
-        text = agent_files.text_of(f"{self._identity}.output")
+        text = ""
+        for _ in range(0 if self._unit else OUTPUT_POLLS):  # `tail` writes only now
+            if text := agent_files.text_of(f"{self._identity}.output"):
+                break
+            await asyncio.sleep(POLL_S)
         errors = (line for line in text.splitlines() if "[ERROR]" in line)
         return next(errors, outcomes.last_line(text))
 
@@ -120,12 +125,19 @@ async def while_alive(pid: int) -> AsyncIterator[None]:
         os.close(descriptor)
 
 
-def _prepare(launch: Launch) -> tuple[str, ...]:
-    """Create the directories, and return the command prefix that changes to the server's user."""
+def account_of(launch: Launch) -> pwd.struct_passwd:
+    """Return the user of a server without a unit. Raises OSError if it or the program is absent."""
+    if not shutil.which(launch.command[0], path=ENVIRONMENT["PATH"]):
+        raise OSError(f"the program {launch.command[0]} is not installed")
     try:
-        user = pwd.getpwnam(launch.user)
+        return pwd.getpwnam(launch.user)
     except KeyError:
         raise OSError(f"the user {launch.user} does not exist") from None
+
+
+def _prepare(launch: Launch) -> tuple[str, ...]:
+    """Create the directories, and return the command prefix that changes to the server's user."""
+    user = account_of(launch)
     for directory in map(Path, launch.directories):
         with contextlib.suppress(FileExistsError):
             directory.mkdir(parents=True)

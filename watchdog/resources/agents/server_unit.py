@@ -27,7 +27,8 @@ ExecStart={command}
 """
 _COMMENT: Final = re.compile(r"^[ \t]*[#;].*\n", re.MULTILINE)
 _COMMAND: Final = re.compile(r"^[ \t]*ExecStart[ \t]*=(.*)", re.MULTILINE)
-_SCRIPT: Final = re.compile(r"(\S*sh +-\w*c +([\"']).*)\2")
+_SHELL: Final = re.compile(r"sh( +-\w+)* +-\w*c ")
+_EXEC: Final = re.compile(r"(.*\bexec [^;&|#\"']+)([\"'])")
 _is_plain: Final = re.compile(r"[\w@+=:,./-]+").fullmatch
 
 
@@ -39,8 +40,8 @@ def command_in(texts: Sequence[str]) -> str:
 
 def with_options(command: str, options: Sequence[str]) -> str:
     """Append `options` to an ExecStart=, or to its script if it runs a shell. Raises OSError."""
-    script = _SCRIPT.fullmatch(command)
-    if not command or (script and not re.search(r"\bexec [^;&|#]+$", script[1])):
+    script = _EXEC.fullmatch(command)
+    if not command or (_SHELL.search(command) and not script):
         raise OSError("the ExecStart= of its unit must run the server, or end with `exec SERVER`")
     if odd := [word for word in options if not _is_plain(word) and (word or script)]:
         raise OSError(f"{odd[0]!r} cannot be passed to a unit; avoid spaces and special characters")
@@ -60,7 +61,7 @@ async def impose(unit: str, options: Sequence[str]) -> None:
         await output_of("systemctl", "daemon-reload")
         shown = await _show(unit)
     path = DIRECTORY / f"{shown.get('Id', unit)}.d" / NAME
-    text = TEXT.format(command=with_options(_own_command(shown), options))
+    text = TEXT.format(command=with_options(await asyncio.to_thread(_own_command, shown), options))
     if await asyncio.to_thread(_write, path, text) or path not in _files(shown):
         await output_of("systemctl", "daemon-reload")
 

@@ -226,9 +226,10 @@ class OcfEnvironment:
             # A stray instance: nothing may delay this, and the others do not replicate from it.
             notifier.notify_locally("pre", job.verb)
             return await self._act(name, job)
-        await self._announce(
-            name, "pre", job.verb, waits=self._services[name].is_up or job.verb == "start"
-        )
+        # With either agent, a peer's Redis or MariaDB has work to do only before a start.
+        service = self._services[name]
+        waits = job.verb == "start" or (service.is_up and not service.plan.is_builtin)
+        await self._announce(name, "pre", job.verb, waits=waits)
         state, why = await self._act(name, job)
         if state == "promoted":
             notifier.notify_locally("post", job.verb)
@@ -281,6 +282,8 @@ class OcfEnvironment:
             return "running", ""
         if source and job.verb == "start":
             states = dict(source.states_for_start(states))
+        if job.verb == "promote":
+            self.view.promotion_began(self._services[name], clock.wall_ms())
         worker.agent.states = states
         state, why = await worker.execute(job, is_up=self._services[name].is_up)
         if source and job.verb in ("start", "follow") and state == "running":

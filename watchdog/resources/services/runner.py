@@ -255,6 +255,8 @@ class ServiceRunner:
             self._fence = FenceDevice(node, self._context, self._planner.fencing, log)
         self._channel: NodeChannel | None = None
         self._running: dict[str, tuple[object, asyncio.Task[None]]] = {}
+        self._exits: dict[str, str] = {}
+        """How the main process of a service has exited while a job was changing its role."""
         self._view = NO_VIEW
         self._election = ElectionState()
         self._report: ResourceReport | None = None
@@ -496,6 +498,7 @@ class ServiceRunner:
 
     async def _run_job(self, name: str, job: AgentJob) -> None:
         services, began_ms = self._planner.services, clock.now_ms()
+        self._exits.pop(name, None)
         async with self._barrier.around(name, job, is_up=services[name].is_up):
             state, why = await self._ocf.execute(name, job)
         self._observe()
@@ -518,6 +521,8 @@ class ServiceRunner:
             self._log.warning("service_stray", service=name)
         else:
             self._log_success(job, name, now - began_ms)
+        if name in self._exits and not self._workers[name].pid:
+            self._on_died(name, self._exits.pop(name))
 
     def _log_failure(self, service: ServiceState, why: str) -> None:
         name = service.plan.name
@@ -541,7 +546,9 @@ class ServiceRunner:
     def _on_died(self, name: str, why: str) -> None:
         self._observe()
         planner, service = self._planner, self._planner.services.get(name)
-        if service and service.is_up and not service.is_changing:
+        if service and service.is_changing:
+            self._exits[name] = why
+        elif service and service.is_up:
             if service.can_adopt:
                 planner.apply(name, service.examination(why))
             else:

@@ -190,6 +190,7 @@ UNIT_SETTLE_MS: Final = 100_000
 """The longest wait for a unit to reach its new state after systemctl has returned. The unit's own
 timeouts cannot serve as the limit, because they may be infinite."""
 DEMOTE_RESTART_S: Final = 5.0
+PID_FILE_POLL_S: Final = 0.05
 PAUSE_MIN_S: Final = 0.005
 PAUSE_MAX_S: Final = 0.25
 
@@ -257,8 +258,9 @@ class ServiceWorker:
             self.tracker.unwatch()
             if job.verb == "stop":
                 return await self._stop(job.epoch, pid, is_up=is_up, limit_ms=job.kill_after_ms)
-            if job.verb == "demote" and pid:
-                return await self._demote(job, pid)
+            is_fragile = job.verb == "demote" or self._plan.lag_unit
+            if is_fragile and not self._plan.is_builtin and (pid or job.verb == "start"):
+                return await self._change_role_unless_dead(job, pid)
             return await self._change_role(job)
         except OSError as error:
             return "stop_failed" if job.verb == "stop" else "failed", f"{job.verb}: {error}"
@@ -461,16 +463,23 @@ class ServiceWorker:
     def _is_under_test(self) -> bool:
         return any(map(agent_files.is_under_test, (self._plan.name, *self.partners)))
 
-    async def _demote(self, job: AgentJob, pid: int) -> Outcome:
-        """Demote the service, and give up if it dies: the agent may wait for it until the timeout.
+    async def _change_role_unless_dead(self, job: AgentJob, pid: int) -> Outcome:
+        """Give up if the service dies: an OCF agent may wait for it until the timeout.
 
-        An agent that restarts the service has `DEMOTE_RESTART_S` to write a new pid file.
+        An agent that restarts the service has `DEMOTE_RESTART_S` to write a new pid file. Those of
+        Redis and MariaDB never do that.
         """
 
         async def watch() -> None:
+            nonlocal pid
+            while not pid:
+                await asyncio.sleep(PID_FILE_POLL_S)
+                pid = agent_files.pid_in(self._plan.pid_file)
             current = pid
             while current:
                 await wait_for_exit(current)
+                if self._plan.lag_unit:
+                    break
                 await asyncio.sleep(DEMOTE_RESTART_S)
                 current = (await self.agent.processes()).pid
             limit.reschedule(0)
@@ -480,7 +489,7 @@ class ServiceWorker:
             async with asyncio.timeout(None) as limit:
                 return await self._change_role(job)
         except TimeoutError:
-            return "failed", f"demote: its process {pid} has exited"
+            return "failed", f"{job.verb}: its process {pid} has exited"
         finally:
             watching.cancel()
 
@@ -516,6 +525,8 @@ class ServiceWorker:
             self._start_failed_harmlessly = is_harmless
             return self._failed(f"after {job.verb}, monitor reports {result.state}: {result.text}")
         await self.tracker.on_role_reached(is_demoted=job.verb == "demote")
+        if plan.is_builtin and not self.pid:
+            return self._failed(f"{job.verb}: its process has exited")
         self._confirm()
         return result.state, ""
 
@@ -582,7 +593,8 @@ class ServiceWorker:
         while not is_reached(result := await self._monitor()):
             is_alive = result.ok or self.tracker.has_processes() or is_populated(self._readers)
             is_alive &= not self.agent.family.culprit
-            if clock.now_ms() >= max(soon_ms, until_ms if is_alive else 0):
+            has_exited = self._plan.is_builtin and result.state == "stopped"
+            if has_exited or clock.now_ms() >= max(soon_ms, until_ms if is_alive else 0):
                 break
             await asyncio.sleep(pause_s)
             pause_s = min(2 * pause_s, PAUSE_MAX_S)

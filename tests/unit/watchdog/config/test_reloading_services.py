@@ -105,3 +105,11 @@ def test_the_next_runner_reads_the_definitions_in_use(tmp_path: Path) -> None:
     assert DefinitionFile(str(tmp_path / "run"), "/other").read() == []
     file.write(services[1:])
     assert file.read()[0].after == ()
+
+
+def test_an_older_daemon_is_not_given_a_built_in_agent(tmp_path: Path) -> None:
+    running = started(tmp_path, GOOD + DATA)
+    wanted = started(tmp_path, GOOD + DATA.replace("/bin/true", "builtin:redis"))
+    assert list(obstacles(running, wanted)) == []
+    del running["has_builtin_agents"]
+    assert [x.path for x in obstacles(running, wanted)] == [("service", "data")]

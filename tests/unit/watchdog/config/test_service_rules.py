@@ -7,6 +7,7 @@ from tests.unit.watchdog.config.test_rules import warnings
 from watchdog.config.service_rules import start_order
 
 DISK = '[service.data]\nagent = "ocf:heartbeat:Filesystem"\n'
+REDIS = GOOD + '[service.a]\nagent = "builtin:redis"\n'
 WATCHDOG = 'watchdog_device = "/dev/watchdog"\ntiming = "watchdog"\n'
 DATABASE = GOOD + '[postgresql]\ndata = "/var/lib/postgresql/15/main"\n[service.a]\n'
 
@@ -43,6 +44,11 @@ def in_cluster(lines: str) -> str:
         (services(**{"a" * 33: ""}), "more than 32 characters"),
         (services(a="shared_storage = true"), "has no fencing"),
         (GOOD + '[service.a]\nagent = "systemd:a.target"', "no processes of its own"),
+        (REDIS.replace("redis", "valkey"), "also runs Valkey"),
+        (REDIS + 'where = "coordinator"', "only as a replicated service"),
+        (REDIS + 'hang_timeout = "1s"', "at least 2"),
+        (REDIS + "synchronous_fallback = true", "only a replicated MariaDB"),
+        (services(a='hang_timeout = "5s"'), "only a replicated Redis or MariaDB"),
         (GOOD + DISK, "has no fencing"),
         (in_cluster('fence = "/f"\nfence_params.alpa.plug = 1'), "did you mean `alpha`?"),
         (in_cluster('fence = "/f"\nfence_params.action = "status"'), "does not fence"),

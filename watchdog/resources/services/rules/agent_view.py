@@ -314,6 +314,13 @@ class AgentView:
         if vote and is_expected and vote.is_open and vote.gtid_key not in vote.attributes:
             self.store.write(vote.gtid_key, NO_TRANSACTIONS, 0, wall_ms)
 
+    def promotion_began(self, service: ServiceState, wall_ms: int) -> None:
+        """Publish the address of a built-in MariaDB for the replicas with ocf:heartbeat:mariadb."""
+        plan, election = service.plan, self._planner.election
+        if plan.is_builtin and plan.engine == MARIADB_AGENT:
+            address = election.servers.get(self._planner.me, "")
+            self.store.write(f"forever::{plan.name}_REPL_INFO", address, election.epoch, wall_ms)
+
     def binlog_source(self, service: ServiceState) -> BinlogSource | None:
         """Return the recorded replication source of a promotable mysql service; else None."""
         if not _is_replicated(service, MYSQL_AGENT):

@@ -1,0 +1,60 @@
+"""Finds the unit of a built-in agent's server, and checks that the server could be started.
+
+Findings are only warnings: a node whose server is broken must still start, and vote.
+"""
+
+import asyncio
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+from watchdog.config.errors import OptionProblem
+from watchdog.plan.services import ServicePlan
+from watchdog.resources.agents import calls, running, server_unit
+from watchdog.resources.agents.agent import SYSTEMD
+from watchdog.resources.agents.engines import ENGINES
+from watchdog.resources.agents.server_process import account_of
+from watchdog.resources.agents.systemd import ShownUnit
+from watchdog.resources.services.drivers import client_of, driver_of
+
+IMPLIED_FILES: Final = ("/etc/my.cnf", "/etc/mysql/my.cnf")
+"""The configuration files that a unit's server reads without an argument."""
+
+
+def default_unit(engine: str, params: Mapping[str, str]) -> str:
+    """Return the distribution's unit; "" if there is none, or if it runs another `config`."""
+    if not SYSTEMD.is_dir():
+        return ""
+    first, *others = ENGINES[engine].units
+    shown = asyncio.run(running.run(calls.systemctl("show", first, calls.META_DATA_MS, others)))
+    for unit in map(ShownUnit, shown.output.split("\n\n")):
+        files = None, *IMPLIED_FILES, *(word.rpartition("=")[2] for word in unit.start_words)
+        if unit.properties.get("LoadState") == "loaded" and params.get("config") in files:
+            return unit.name
+    return ""
+
+
+def builtin_warnings(plan: ServicePlan) -> Iterator[OptionProblem]:
+    path = "service", plan.name, "agent"
+    try:
+        _check_launch(plan)
+    except OSError as error:
+        hint = "install and configure the server, or correct `params`; run this check as root"
+        yield OptionProblem(path, f"[service.{plan.name}] cannot start", str(error), hint)
+        return
+    if SYSTEMD.is_dir() and not plan.unit:
+        yield OptionProblem(
+            path,
+            f"[service.{plan.name}] has no systemd unit, so its server is started directly",
+            "if a unit starts the same server, that accepts writes on any node",
+            "set `unit` to the server's unit, and unmask that if it is masked",
+        )
+
+
+def _check_launch(plan: ServicePlan) -> None:
+    driver = driver_of(plan, client_of(plan, "/nonexistent"))
+    assert driver is not None, "not a built-in agent"
+    launch = driver.launch()
+    if plan.unit:
+        server_unit.with_options(asyncio.run(server_unit.own_command(plan.unit)), launch.options)
+    else:
+        account_of(launch)
