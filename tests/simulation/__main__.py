@@ -10,7 +10,13 @@ import time
 from collections.abc import Iterator, Sequence
 
 from tests.simulation import report
-from tests.simulation.liveness.mix import FIRST_LIVENESS_SEED, WORKLOADS, workload_of
+from tests.simulation.liveness.mix import (
+    FIRST_LIVENESS_SEED,
+    FIRST_REPLICATED_SEED,
+    REPLICATED,
+    WORKLOADS,
+    workload_of,
+)
 from tests.simulation.mix import PROFILES, TOPOLOGIES, name_of
 from tests.simulation.pairs.mix import FIRST_PAIR_SEED
 from tests.simulation.postgresql.mix import FIRST_SEED
@@ -31,6 +37,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
     options = parser.parse_args(arguments)
     if options.liveness is not None and (options.postgresql or options.pairs or options.services):
         parser.error("--liveness takes the workload as its value, as in --liveness postgresql")
+    if REPLICATED in (options.liveness or ()) and len(options.liveness) > 1:
+        parser.error(f"--liveness {REPLICATED} has its own seeds; run it separately")
     if options.skip < 0 or (options.skip and (options.hours is None or options.seeds)):
         parser.error("--skip takes a count, and needs --hours without --seeds")
     if options.seed is not None:
@@ -72,8 +80,9 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument(
         "--liveness",
         nargs="*",
-        choices=WORKLOADS,
-        help=f"permanent faults, for these workloads or all: count from {FIRST_LIVENESS_SEED}",
+        choices=(*WORKLOADS, REPLICATED),
+        help=f"permanent faults, for these workloads or all: count from {FIRST_LIVENESS_SEED}. "
+        f"`{REPLICATED}` runs only alone, from {FIRST_REPLICATED_SEED}",
     )
     return parser
 
@@ -105,7 +114,7 @@ def _one(options: argparse.Namespace) -> int:
 
 def _first_seed(options: argparse.Namespace) -> int:
     if options.liveness is not None:
-        return FIRST_LIVENESS_SEED
+        return FIRST_REPLICATED_SEED if REPLICATED in options.liveness else FIRST_LIVENESS_SEED
     if options.services:
         return FIRST_SERVICE_SEED
     return FIRST_SEED if options.postgresql else FIRST_PAIR_SEED if options.pairs else 0

@@ -67,7 +67,8 @@ def run_seed(
     """Run one seed to its end, or to its first violation."""
     if seed >= FIRST_LIVENESS_SEED:
         world: World = draw_world(seed, profile=profile, topology=topology)
-        cluster = f"liveness {workload_of(seed)} {world.mix.two_node or world.mix.topology}"
+        workload = world.engine.label if isinstance(world, ServiceWorld) else workload_of(seed)
+        cluster = f"liveness {workload} {world.mix.two_node or world.mix.topology}"
     elif seed >= FIRST_SERVICE_SEED:
         mix, engine, existing = draw_service(seed, profile=profile, topology=topology)
         world = ServiceWorld(mix, engine, existing)

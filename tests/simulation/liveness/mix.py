@@ -6,15 +6,21 @@ from typing import Final
 
 from tests.simulation.liveness.pairs import PairLivenessWorld
 from tests.simulation.liveness.postgresql import PostgresLivenessWorld
+from tests.simulation.liveness.replicated import ReplicatedLivenessWorld, ReplicatedPairWorld
 from tests.simulation.liveness.services import PlainServiceWorld
 from tests.simulation.liveness.world import LivenessWorld
 from tests.simulation.mix import MEMBERS, STOP_ALL, Mix, draw
-from tests.simulation.pairs.mix import draw_pair
+from tests.simulation.pairs.mix import MODES, OPERATOR, draw_pair
 from tests.simulation.postgresql.mix import draw_cluster
+from tests.simulation.services.faults import DAMAGE_FAULTS, RACK_OUTAGE
+from tests.simulation.services.mix import MARIADB, REDIS, SNAPSHOT_REDIS, draw_service
 from watchdog.timing.instant import SECOND
 
 FIRST_LIVENESS_SEED: Final = 3_000_000_000
 WORKLOADS: Final = ("election", "services", "postgresql")
+FIRST_REPLICATED_SEED: Final = 4_000_000_000
+REPLICATED: Final = "replicated"
+"""This workload needs much more CPU time, and has its own seeds."""
 PAIR_SHARE: Final = 0.2
 """Of the seeds without a workload."""
 OMITTED: Final = (
@@ -24,11 +30,15 @@ OMITTED: Final = (
     # The operator has asked for the wait.
     *("drain", "pause", "planned restart", STOP_ALL),
     # Without clients, nothing shows whether they would be served.
-    "clients idle",
+    *("clients idle", "no clients"),
+    # Only an operator ends these.
+    *("service command", "state files lost", "apply error", OPERATOR, *DAMAGE_FAULTS),
 )
 
 
 def workload_of(seed: int) -> str:
+    if seed >= FIRST_REPLICATED_SEED:
+        return REPLICATED
     return WORKLOADS[(seed - FIRST_LIVENESS_SEED) % len(WORKLOADS)]
 
 
@@ -37,6 +47,8 @@ def draw_world(
 ) -> LivenessWorld:
     """Draw the world of `seed`. Given values replace the drawn ones."""
     rng = Random(f"liveness/{seed}")
+    if workload_of(seed) == REPLICATED:
+        return _draw_replicated(seed, rng, profile, topology)
     drawn = rng.choice(("default", "default-H", "wan")), rng.choice(("3", "3", "2w", "2w", "5"))
     if workload_of(seed) == "election":
         if topology is None and Random(f"liveness/pair/{seed}").random() < PAIR_SHARE:
@@ -51,6 +63,17 @@ def draw_world(
         return PlainServiceWorld(replace(_with_short_round(mix, rng), has_keeper=True))
     mix, database = draw_cluster(seed, profile=profile, topology=topology)
     return PostgresLivenessWorld(_with_short_round(mix, rng), database)
+
+
+def _draw_replicated(
+    seed: int, rng: Random, profile: str | None, topology: str | None
+) -> LivenessWorld:
+    mix, _, _ = draw_service(seed, profile=profile, topology=topology)
+    engine = rng.choice((REDIS, SNAPSHOT_REDIS, MARIADB))
+    mix = _with_short_round(replace(mix, kinds=(*mix.kinds, *[RACK_OUTAGE] * 2)), rng)
+    if mix.two_node:
+        return ReplicatedPairWorld(replace(mix, two_node=rng.choice(MODES)), engine)
+    return ReplicatedLivenessWorld(mix, engine)
 
 
 def _with_short_round(mix: Mix, rng: Random) -> Mix:

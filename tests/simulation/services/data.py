@@ -34,6 +34,8 @@ class DataDirectory:
     log_number: int = 1
     """Redis begins a new log file after each full copy, and MariaDB at each start."""
     stamp: object = None
+    modified_ns: int = 0
+    """When Redis last wrote to the files that it loads."""
 
     def copy(self) -> "DataDirectory":
         return replace(self, synced=self.written)

@@ -119,6 +119,14 @@ def blackout(world: World, rng: Random) -> bool:
     return True
 
 
+def rack_outage(world: World, rng: Random) -> bool:
+    """Some machines lose power together, and return together."""
+    down_ns = _duration_ns(rng)
+    for machine in rng.sample(world.machines, max(1, len(world.machines) - rng.choice((1, 1, 2)))):
+        cycle_power(world, machine, down_ns)
+    return True
+
+
 def replica_left_behind(world: World, rng: Random) -> bool:
     """A replica is away, and the primary fails at about the time of its return."""
     if (primary := world.primary) is None:
@@ -192,3 +200,6 @@ SERVICE_FAULTS: Final[dict[str, Fault]] = {
         )
     },
 }
+RACK_OUTAGE: Final = "rack outage"
+FURTHER_FAULTS: Final[dict[str, Fault]] = {RACK_OUTAGE: rack_outage}
+"""The seeds of `draw_service` omit these, so that each keeps its meaning."""

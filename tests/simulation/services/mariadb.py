@@ -135,6 +135,8 @@ class Mariadb(Server):
 class SemiSyncMariadb(Mariadb):
     """A commit returns once a replica has received it. Crash recovery discards waiting commits."""
 
+    needed_to_commit = 2
+
     def make_read_only(self) -> None:
         super().make_read_only()
         self._waiting = ()

@@ -27,6 +27,10 @@ class Engine(NamedTuple):
     server: type[Server]
 
     @property
+    def label(self) -> str:
+        return "snapshot " * (self.server is SnapshotRedis) + self.name
+
+    @property
     def plan(self) -> ServicePlan:
         agent, target = f"ocf:heartbeat:{self.name}", f"/nonexistent/{self.name}"
         return ServicePlan(

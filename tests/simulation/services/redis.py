@@ -52,8 +52,12 @@ class Redis(Server):
 
     def _write(self) -> None:
         super()._write()
+        self._log()
         self._offset += WRITE_SIZE * self._has_backlog
         self.checker.on_acknowledged(self.data.written[-1])
+
+    def _log(self) -> None:
+        self.data.modified_ns = self.heap.now
 
     def _may_send(self) -> bool:
         return self.is_primary or self.process.link is not None
@@ -68,6 +72,7 @@ class Redis(Server):
             self.checker.on_overwritten(self, source)
             self.process.received = self.data.synced = self.data.written = source.data.written
             self.data.log_number += 1
+            self.data.modified_ns = self.heap.now
             self._offset, self._former = source._offset, NO_STREAM
         self._stream, self._has_backlog = source._stream, True
         return True
@@ -78,7 +83,9 @@ class Redis(Server):
             return
         super()._receive(source)
         self._offset += WRITE_SIZE * (len(self.process.received) - len(self.data.written))
-        self.data.written = self.process.received
+        if self.data.written is not self.process.received:
+            self.data.written = self.process.received
+            self._log()
 
     def _work(self) -> None:
         if self.heap.now >= self._sync_ns:
@@ -88,10 +95,26 @@ class Redis(Server):
 class SnapshotRedis(Redis):
     """With `appendonly no`. It saves only for a full copy, at a clean stop, or on request."""
 
+    has_crashed = False
+    """Since it was last promoted."""
+
     def save(self) -> None:
-        self.data.synced = self.data.written
+        self.data.synced, self.data.modified_ns = self.data.written, self.heap.now
+
+    def promote(self) -> None:
+        self.has_crashed = False
+        super().promote()
+
+    def shut_down(self) -> None:
+        if self.process is not None:
+            self.save()
+            super().kill()
+
+    def _log(self) -> None:
+        pass
 
     def kill(self) -> None:
+        self.has_crashed |= self.process is not None
         self.data.written = self.data.synced
         super().kill()
 

@@ -27,11 +27,15 @@ class Process:
     connect_ns: int = 0
     blocked_until_ns: float = 0
     is_frozen: bool = False
+    has_replicated: bool = False
     on_exit: Callable[[], object] | None = None
 
 
 class Server:
     """Clients write through the VIP. A subclass adds the engine's replication and protocol."""
+
+    needed_to_commit = 1
+    """How many servers."""
 
     def __init__(self, machine: Any, checker: Any) -> None:
         self.machine, self.name, self.id = machine, machine.name, machine.index + 1
@@ -43,7 +47,7 @@ class Server:
         self.heal()
 
     def heal(self) -> None:
-        self.has_clients = True
+        self.has_clients = self.can_start = True
         self.is_link_broken = self.is_link_slow = False
         self.is_apply_broken = self.is_apply_slow = False
         self.refuses_queries = self.ignores_queries = self.is_link_silent = False
@@ -131,7 +135,7 @@ class Server:
         if run.link is None and now >= run.connect_ns:
             run.connect_ns = now + RECONNECT_NS
             if source.process and source._may_send() and self._connect(source):
-                run.link = source.process
+                run.link, run.has_replicated = source.process, True
                 self.trace("link up")
         if run.link is not None:
             run.heard_ns = now

@@ -77,6 +77,8 @@ class SimulatedWorker:
         await self._delay(server.slowness_s)
         if job.verb in ("promote", "demote") and not server.process:
             return "not running"
+        if job.verb == "start" and not server.can_start:
+            return "it has exited"
         try:
             async with asyncio.timeout(getattr(self._plan, f"{job.verb}_timeout_ms") / 1000):
                 if not (job.verb == "start" and server.process):

@@ -13,7 +13,7 @@ from tests.simulation.pairs.ethernet import Ethernet
 from tests.simulation.pairs.faults import PAIR_FAULTS
 from tests.simulation.services.checker import NOTICE_NS, WriteChecker
 from tests.simulation.services.data import DataDirectory, extended, is_prefix
-from tests.simulation.services.faults import SERVICE_FAULTS
+from tests.simulation.services.faults import FURTHER_FAULTS, SERVICE_FAULTS
 from tests.simulation.services.interfaces import simulated_io
 from tests.simulation.services.machine import ServiceMachine
 from tests.simulation.services.mariadb import Mariadb
@@ -39,7 +39,7 @@ class ServiceWorld(World):
 
     def __init__(self, mix: Mix, engine: Engine, existing: Sequence[int] = ()) -> None:
         self.engine, self.checker = engine, WriteChecker(self)
-        self.faults = (PAIR_FAULTS if mix.two_node else FAULTS) | SERVICE_FAULTS
+        self.faults = (PAIR_FAULTS if mix.two_node else FAULTS) | SERVICE_FAULTS | FURTHER_FAULTS
         super().__init__(mix)
         self.servers: list[Server] = [x.server for x in self.machines if x.has_services]
         self.amnesiac: ServiceMachine | None = None
