@@ -3,10 +3,21 @@
 from dataclasses import replace
 
 from tests.simulation.liveness.postgresql import PostgresLivenessWorld
+from tests.simulation.liveness.replicated import ReplicatedLivenessWorld, ReplicatedPairWorld
 from tests.simulation.liveness.services import PlainServiceWorld
 from tests.simulation.liveness.world import LivenessWorld
 from tests.simulation.mix import draw
 from tests.simulation.postgresql.mix import DatabaseConfig
+from tests.simulation.services.mix import Engine, draw_service
+
+
+def replicated_cluster(engine: Engine, topology: str = "2w") -> ReplicatedLivenessWorld:
+    """Return a cluster that has settled. Close it after use."""
+    mix, _, _ = draw_service(0, profile="wan", topology=topology)
+    world_class = ReplicatedPairWorld if mix.two_node else ReplicatedLivenessWorld
+    world = world_class(replace(mix, kinds=(), failback=False), engine)
+    world.start_cluster()
+    return world
 
 
 def with_faulty_coordinator(

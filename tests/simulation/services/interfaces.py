@@ -6,6 +6,7 @@ from contextlib import contextmanager, nullcontext
 from types import SimpleNamespace
 from typing import Any, Final
 
+from tests.simulation.clocks import wall_ms
 from tests.simulation.postgresql.event_loop import local_machine
 from watchdog.resources import process
 from watchdog.resources.services import ocf_environment, runner, stamp_file
@@ -74,6 +75,16 @@ def _extent_of(_: object) -> FileExtent:
     return FileExtent(data.log_number, len(data.written))
 
 
+def _last_modified(_: object) -> tuple[int, int]:
+    machine = local_machine()
+    offset_ms = machine.context.wall_offsets_ms[machine.index]
+    return 1, wall_ms(machine.server.data.modified_ns, offset_ms)
+
+
+def _read_stopped(*_: object) -> object:
+    return _read_stamp()._replace(modified_ms=_last_modified(None)[1])
+
+
 async def _ask_server(_: object, request: str) -> Any:
     await asyncio.sleep(0.002)
     server = local_machine().server
@@ -118,6 +129,8 @@ REPLACEMENTS: Final[tuple[tuple[Any, str, Any], ...]] = (
     (ocf_environment, "ToolFiles", lambda _: local_machine().attributes),
     (stamp_file, "read", _read_stamp),
     (stamp_file, "write", _write_stamp),
+    (stamp_file, "last_modified", _last_modified),
+    (stamp_file, "read_stopped", _read_stopped),
     (stamp_file, "extent_of", _extent_of),
     (RedisServer, "trim_log", _nothing),
     (RedisServer, "_send", _ask_server),

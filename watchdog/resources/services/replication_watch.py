@@ -93,7 +93,6 @@ class ReplicationWatch:
             semi_sync = SemiSync(self._server, owner)
             self._fallback = FallbackWatch(plan.name, semi_sync, planner, log, wake)
         self._settings_ms = 0
-        self._index_path: Path | None = None
         self._stamps = StampKeeper(service, planner, log, wake, owner, self)
         self._checksum = ""
         self._is_volatile = plan.is_redis
@@ -141,7 +140,7 @@ class ReplicationWatch:
     async def extent(self) -> FileExtent:
         if isinstance(self._server, MariadbServer):
             return await self._ask(self._server.extent)
-        path = self._index_path
+        path = self._stamps.index
         return await asyncio.to_thread(stamp_file.extent_of, path) if path else FileExtent()
 
     async def stamp_path(self) -> Path:
@@ -150,7 +149,7 @@ class ReplicationWatch:
         self._apply(events.ServerIdentified(await self._ask(server.has_position)))
         path = await self._ask(server.stamp_path)
         if isinstance(server, RedisServer):
-            self._index_path = path.parent / await self._ask(server.index_name)
+            self._stamps.index = path.parent / await self._ask(server.index_name)
         return path
 
     async def _read_settings(self) -> None:

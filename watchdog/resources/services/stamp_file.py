@@ -7,16 +7,20 @@ written to. The name does not start with a dot, so that `rm *` and `cp *` treat 
 import json
 import os
 import re
+import zlib
+from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import BinaryIO, Final
 
+from watchdog.resources.services import redis_config
 from watchdog.resources.services.rules.payload import GENERATION_MAX
-from watchdog.resources.services.rules.state import DataStamp, FileExtent
+from watchdog.resources.services.rules.state import DataStamp, FileExtent, StampCover
 from watchdog.system.slot_file import DISK
 
 SIZE_MAX: Final = 1024
 MANIFEST_SIZE_MAX: Final = 1 << 20
+NEVER_SAVED_MS: Final = 1
 LOG_ENTRY: Final = re.compile(rb'^file "?([^/\0\n]+?)"? seq (\d{1,18}) type i\b', re.MULTILINE)
 SNAPSHOT_TIME: Final = re.compile(rb"\xfa\x05ctime\xc2(.{4})", re.DOTALL)
 
@@ -32,9 +36,10 @@ def read(path: Path, owner: str) -> DataStamp:
         found = json.loads(os.read(descriptor, SIZE_MAX))
         numbers = found["serial"], found["generation"]
         extent = FileExtent(*found.get("extent", ()))
-        if all(type(x) is int and 0 <= x < GENERATION_MAX // 2 for x in (*numbers, *extent)):
+        cover = StampCover(*found.get("cover", ()))
+        if all(type(x) is int and 0 <= x < GENERATION_MAX // 2 for x in numbers + extent + cover):
             stamp = DataStamp(*numbers, is_source=found["is_source"] is True, extent=extent)
-            stamp = stamp._replace(is_foreign=found.get("is_foreign") is True)
+            stamp = stamp._replace(is_foreign=found.get("is_foreign") is True, cover=cover)
             return stamp if found["owner"] == owner else DataStamp()
     except (ValueError, TypeError, KeyError, RecursionError):
         pass
@@ -52,7 +57,9 @@ def write(path: Path, owner: str, stamp: DataStamp) -> None:
         directory = path.parent.stat()
         with suppress(OSError):  # an agent may overwrite all files when it copies the data
             os.fchown(file.fileno(), directory.st_uid, directory.st_gid)
-        print(json.dumps({"owner": owner, **stamp._asdict()}), file=file, flush=True)
+        fields = {"owner": owner, **stamp._asdict()}
+        del fields["modified_ms"]
+        print(json.dumps(fields), file=file, flush=True)
         os.fsync(file.fileno())
     new.replace(path)
     DISK.sync_directory(str(path.parent))
@@ -79,6 +86,32 @@ def extent_of(index: Path) -> FileExtent:
         return FileExtent(number, _synced_size(path))
     except FileNotFoundError:
         return FileExtent()
+
+
+def last_modified(index: Path) -> tuple[int, int]:
+    """Return a digest of the path, and when Redis last wrote to those files. Raises OSError."""
+    paths = [index] if os.path.lexists(index) else []
+    if index.suffix == ".manifest" and not paths:
+        paths = [index.parent.parent / index.stem]
+    elif index.suffix == ".manifest" and (log := last_log(index)):
+        paths.append(log[0])
+    times_ms = [NEVER_SAVED_MS]
+    for path in paths:
+        with _open(path) as file:
+            times_ms.append(os.fstat(file.fileno()).st_mtime_ns // 1_000_000)
+    return zlib.crc32(os.fsencode(os.path.realpath(index))), max(times_ms)
+
+
+def read_stopped(params: Mapping[str, str], owner: str) -> DataStamp:
+    """Return the stamp of a stopped Redis, found through its configuration. Raises OSError."""
+    config = redis_config.read(redis_config.path_of(params))
+    directory, name = Path(config.get("dir", "")), config.get("dbfilename", "dump.rdb")
+    stamp = read(directory / f"quorumdog-{Path(name).name}.stamp", owner)
+    if config.get("appendonly", "").lower() == "yes":
+        directory /= config.get("appenddirname", "appendonlydir")
+        name = f"{config.get('appendfilename', 'appendonly.aof')}.manifest"
+    files, modified_ms = last_modified(directory / name)
+    return stamp._replace(modified_ms=modified_ms) if files == stamp.cover.files else stamp
 
 
 def last_log(manifest: Path) -> tuple[Path, int] | None:

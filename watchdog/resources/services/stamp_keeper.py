@@ -10,10 +10,18 @@ from lifecheck.probes import outcomes
 from watchdog.log.writer import LogWriter
 from watchdog.observation import Unknown
 from watchdog.resources.services import stamp_file
+from watchdog.resources.services.rules import last_write
 from watchdog.resources.services.rules.evidence import FIRST_SERIAL
 from watchdog.resources.services.rules.payload import DataRank
 from watchdog.resources.services.rules.planner import ServicePlanner
-from watchdog.resources.services.rules.state import AgentJob, DataStamp, FileExtent, ServiceState
+from watchdog.resources.services.rules.state import (
+    AgentJob,
+    DataStamp,
+    FileExtent,
+    ServiceState,
+    StampCover,
+)
+from watchdog.timing import clock
 
 PERIOD_S: Final = 1.0
 NOT_READ: Final = "the server has not answered yet"
@@ -55,6 +63,8 @@ class StampKeeper:
         self._removed = ServiceState(service.plan)
         """What a task sees between the removal of the service and its own cancellation."""
         self._owner, self._files = owner, files
+        self.index: Path | None = None
+        """The manifest or the snapshot of a running Redis."""
         self._path: Path | None = None
         self._writing = asyncio.Lock()
         self._failure = ""
@@ -97,18 +107,27 @@ class StampKeeper:
             rank, old, path = self._rank, self._service.stamp, self._path
             if not (path and rank.is_live and self._service.is_up) or self._service.is_changing:
                 latest = None
+                await self._read_stopped()
                 continue
             last = old if isinstance(old, DataStamp) else DataStamp()
             serial = max(rank.stamp, last.serial, FIRST_SERIAL) + 1
             # The newest extent can end within a command, which Redis cuts off after a crash.
             extent = latest or last.extent
+            cover = await self._cover()  # first, so that its time of modification is synced
             if self._service.replication.is_known:
                 with suppress(OSError):  # an earlier extent stays valid
                     latest = await self._files.extent()
-            data = self._service.starts, rank.generation, self._service.replication.applied, extent
+            position = self._service.replication.applied
+            data = (
+                self._service.starts,
+                rank.generation,
+                position,
+                extent,
+                cover._replace(until_ms=0),
+            )
             if (data == stamped and self._service.is_measured) or self._service.stamp is not old:
                 continue
-            new = DataStamp(serial, rank.generation, rank.is_source, extent)
+            new = DataStamp(serial, rank.generation, rank.is_source, extent, cover=cover)
             try:
                 await self._write(path, new)
             except OSError as error:
@@ -118,6 +137,34 @@ class StampKeeper:
                 self._planner.apply(self._name, new)
                 stamped, self._failure = data, ""
                 self._wake()
+
+    async def _cover(self) -> StampCover:
+        promotion, index = self._planner.promotion, self.index
+        if not (index and self._service.status == "promoted"):
+            return StampCover()
+        record, data = promotion.recorders[self._name].wanted, promotion.choices[self._name].data
+        if (until_ms := last_write.covered_until_ms(record, data.receipts.reached_ms)) is None:
+            return StampCover()
+        until_ms += clock.wall_ms() - clock.now_ms()
+        try:
+            files = await asyncio.to_thread(stamp_file.last_modified, index)
+        except OSError:
+            return StampCover()
+        return StampCover(last_write.digest(record), *files, max(0, until_ms))
+
+    async def _read_stopped(self) -> None:
+        """Read the files of a former Redis primary, whose start could overwrite its replicas."""
+        service, kept = self._service, self._planner.promotion.recorders.get(self._name)
+        is_open = kept and kept.wanted.primary == self._planner.me and not kept.is_closed
+        if not (is_open and service.plan.is_redis and service.status == "stopped"):
+            return
+        with suppress(OSError):  # then nothing is proven
+            stamp = await asyncio.to_thread(
+                stamp_file.read_stopped, service.plan.params, self._owner
+            )
+            now = self._service
+            if (now.status, now.starts, now.job) == ("stopped", service.starts, None):
+                self._planner.apply(self._name, stamp)
 
     @property
     def _service(self) -> ServiceState:

@@ -9,7 +9,7 @@ an objection, so the lead cannot move in circles. If there is no such node, it w
 from collections.abc import Collection, Iterable, Mapping
 from typing import NamedTuple, assert_never
 
-from watchdog.resources.services.rules import recorder, survey, transitions
+from watchdog.resources.services.rules import last_write, recorder, survey, transitions
 from watchdog.resources.services.rules.blockers import Blocker, Cause
 from watchdog.resources.services.rules.choice import (
     PREFERENCES,
@@ -246,6 +246,7 @@ def _observed(state: PromotionState, event: Observed) -> PromotionState:
         kept, reached_ms = _recorded(kept, choice, event), choice.data.receipts.reached_ms
         if choice.data.is_excluding:
             kept = recorder.exclude(kept, choice.rank.generation, election)
+        kept = last_write.closed(kept, service, choice.rank, len(election.servers))
         kept = recorder.pulse(kept, reached_ms, election, now, is_active=service.epoch > 0)
         choices[name], recorders[name] = choice, kept
     return PromotionState(state.me, {}, recorders, choices, contact, absent, now)

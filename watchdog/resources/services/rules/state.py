@@ -104,6 +104,17 @@ class FileExtent(NamedTuple):
         return 0 < self.snapshot_s < other.snapshot_s
 
 
+class StampCover(NamedTuple):
+    """The wall-clock times at which a record covered the writes of Redis; see `last_write`."""
+
+    record: int = 0
+    files: int = 0
+    """This and `record` are digests."""
+    since_ms: int = 0
+    """When the files had last been modified."""
+    until_ms: int = 0
+
+
 class DataStamp(NamedTuple):
     """What a data directory records about its data; see `evidence`. Serial 0 means no stamp."""
 
@@ -113,6 +124,9 @@ class DataStamp(NamedTuple):
     extent: FileExtent = FileExtent()
     is_foreign: bool = False
     """The data may differ from that of the first primary, and replication cannot correct that."""
+    cover: StampCover = StampCover()
+    modified_ms: int = 0
+    """When the files of the stopped server were last modified, or 0. This is not stored."""
 
 
 def written_by(server_id: int, position: Position) -> int:

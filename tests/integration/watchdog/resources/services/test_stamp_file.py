@@ -5,7 +5,7 @@ import os
 import pytest
 
 from watchdog.resources.services import stamp_file
-from watchdog.resources.services.rules.state import DataStamp, FileExtent
+from watchdog.resources.services.rules.state import DataStamp, FileExtent, StampCover
 
 STAMP = DataStamp(3, 7, is_source=True)
 
@@ -38,3 +38,24 @@ def test_the_single_log_of_redis_6_is_synced_but_not_measured(tmp_path, monkeypa
     monkeypatch.setattr(os, "fdatasync", lambda file: synced.append(os.fstat(file).st_ino))
     assert stamp_file.extent_of(tmp_path / "appendonlydir/appendonly.aof.manifest") == FileExtent()
     assert synced == [log.stat().st_ino]
+
+
+@pytest.mark.parametrize("name", ["dump.rdb", "appendonly.aof", "appendonlydir/1.aof"])
+def test_the_last_write_of_a_stopped_redis_counts_only_for_the_files_that_it_used(tmp_path, name):
+    index = manifest = tmp_path / "appendonlydir/appendonly.aof.manifest"
+    if "/" in name:
+        manifest.parent.mkdir()
+        manifest.write_text("file 1.aof seq 1 type i\n")
+        os.utime(manifest, (1, 1))
+    elif name == "dump.rdb":
+        index = tmp_path / name
+        (tmp_path / "appendonly.aof").touch()
+    (tmp_path / name).touch()
+    stamp = STAMP._replace(cover=StampCover(1, *stamp_file.last_modified(index), 2))
+    stamp_file.write(tmp_path / "quorumdog-dump.rdb.stamp", "a", stamp)
+    os.utime(tmp_path / name, (9, 9))
+    for setting in ("yes", "no"):
+        (config := tmp_path / "redis.conf").write_text(f"dir {tmp_path}\nappendonly {setting}\n")
+        is_same = (setting == "yes") == (index == manifest)
+        found = stamp_file.read_stopped({"config": str(config)}, "a")
+        assert found == stamp._replace(modified_ms=9_000 * is_same)

@@ -1,0 +1,44 @@
+"""Redis waits for an operator only if its data is in doubt, and the liveness checker can tell."""
+
+from contextlib import closing
+
+import pytest
+
+from tests.simulation.context import Violation
+from tests.simulation.liveness.directed import replicated_cluster
+from tests.simulation.liveness.doubt import WROTE_ON
+from tests.simulation.liveness.world import SERVED
+from tests.simulation.services.checker import NOTICE_NS
+from tests.simulation.services.mix import REDIS, SNAPSHOT_REDIS
+from watchdog.resources.services.rules import last_write
+from watchdog.timing.instant import SECOND
+
+
+def reboot_all_but_the_replica(world):
+    replica = next(x for x in world.servers if not x.is_primary)
+    world.reboot([x for x in world.machines if x is not replica.machine], 15 * SECOND)
+    world.bound_ns = 25 * SECOND
+    world.expect_served()
+    return replica
+
+
+@pytest.mark.parametrize(("engine", "topology"), [(REDIS, "2w"), (SNAPSHOT_REDIS, "2")])
+def test_the_replica_takes_over_after_all_other_machines_have_rebooted(engine, topology):
+    with closing(replicated_cluster(engine, topology)) as world:
+        assert reboot_all_but_the_replica(world).is_primary
+
+
+def test_a_needless_hold_is_a_violation(monkeypatch):
+    monkeypatch.setattr(last_write, "closed", lambda kept, *_: kept)
+    with closing(replicated_cluster(REDIS)) as world, pytest.raises(Violation, match=SERVED):
+        reboot_all_but_the_replica(world)
+
+
+def test_a_primary_that_wrote_unwatched_before_its_reboot_needs_an_operator():
+    with closing(replicated_cluster(REDIS)) as world:
+        world.primary.machine.keeper.loop.is_frozen = True
+        for server in world.servers:
+            server.is_link_silent = True
+        world.advance(NOTICE_NS + SECOND)
+        reboot_all_but_the_replica(world)
+        assert world.context.excused == {WROTE_ON: 1}
