@@ -38,7 +38,7 @@ user = root
 datadir = {data}
 server_id = {number}
 port = {port}
-bind_address = 127.0.0.{number}
+bind_address = 127.0.1.{number}
 skip_name_resolve
 log_bin = binlog
 relay_log = relay
@@ -63,7 +63,7 @@ class Instance:
     """A server with the agent's options, and a configuration that contradicts them."""
 
     def __init__(self, data, port, stack, runner, more=""):
-        self.data, self.address = data, f"127.0.0.{data.name}"
+        self.data, self.address = data, f"127.0.1.{data.name}"  # 11.8 trusts 127.0.0.1
         self._stack, self._runner = stack, runner
         self.params = {"socket": f"{data}.sock", "config": f"{data}.cnf"}
         self.params |= {"replication_user": "repl", "replication_passwd": PASSWORD}
@@ -131,7 +131,7 @@ def servers():
         install = f"mariadb-install-db {SMALL} --skip-test-db --datadir={home}/1"
         subprocess.run(install.split(), check=True, capture_output=True)
         shutil.copytree(home / "1", home / "2")
-        certify(home / "1", "IP:127.0.0.1")
+        certify(home / "1", "IP:127.0.1.1")
         tls = f"ssl_cert = {home}/1.pem\nssl_ca = {home}/1.pem\nssl_key = {home}/1.key\n"
         found = [Instance(home / n, port, stack, runner, x) for n, x in (("1", tls), ("2", ""))]
         yield found
@@ -280,7 +280,7 @@ def test_replication_uses_a_client_certificate_and_verifies_the_primarys_address
     until("the refusal", lambda: "IP address" in replica.sample().why, WAIT_S)
     reconnect("DNS:db.invalid", replication_master_ssl_verify="false")
     primary.sql(INSERT)
-    reconnect("IP:127.0.0.1")
+    reconnect("IP:127.0.1.1")
     primary.sql("ALTER USER repl REQUIRE NONE")
 
 

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from harness.deadlines import until
+from harness.processes import binary
 from watchdog.plan.services import MonitorPlan, ServicePlan
 from watchdog.resources.agents.agent_files import provide_tools
 from watchdog.resources.agents.calls import AgentContext, CloneEvent, call_for
@@ -24,6 +25,7 @@ from watchdog.resources.services.rules.durability import (
     unsafe_settings,
 )
 
+pytestmark = pytest.mark.mariadb
 WAIT_S = 60
 SMALL = "--no-defaults --user=root --innodb-log-file-size=8M --innodb-buffer-pool-size=16M"
 # The quote in the relay log's name must survive CHANGE MASTER.
@@ -75,7 +77,7 @@ class Mariadb:
         self.params |= {"datadir": str(directory), "pid": f"{directory}/pid"}
 
     def _start(self, *more):
-        command = "/usr/sbin/mariadbd", *self._options, *more
+        command = binary("mariadbd"), *self._options, *more
         self._process = self._stack.enter_context(running(*command))
         wait_for_socket(self.socket)
 
