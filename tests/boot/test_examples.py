@@ -78,6 +78,12 @@ def test_redis_keeps_its_data_and_accepts_writes_after_a_failover(boot_example):
     assert int(reader.run("a", "redis-cli get visits")) >= 42
 
 
+def test_mariadb_commits_on_the_surviving_server_and_the_other_catches_up(boot_example):
+    reader = boot_example("mariadb", "abc")
+    reader.follow_to_failover()
+    assert reader.run("a", "mariadb -BNe 'select n from app.visits'") == "42\n"
+
+
 def test_the_shared_disk_moves_and_only_the_lost_node_is_fenced(disk, boot_example):
     reader = boot_example("shared-disk", "abc")
     power = [start_bmc(reader.machines["c"], address) for address in ("10.0.1.11", "10.0.1.12")]
