@@ -179,7 +179,8 @@ class Site:
         folder.mkdir(parents=True, exist_ok=True)
         for name, machine in self.machines.items():
             (folder / f"{name}.log").write_text(machine.systemd.log(), encoding="utf-8")
-            for file in machine.systemd.root.glob("var/log/postgresql/*.log"):
+            logs = machine.systemd.root / "var/log"
+            for file in (*logs.glob("postgresql/*.log"), *logs.glob("redis/*.log")):
                 shutil.copyfile(file, folder / f"{name}-{file.name}")
 
 

@@ -66,7 +66,12 @@ NEMESES: Final = {
     "witness": "--nodes 2w",
     **{f"pair-{mode}": f"--two-node {mode}" for mode in ("manual", "fence", "gateway")},
     **{f"postgresql-{mode}": f"--postgresql {mode}" for mode in ("sync", "async", "fallback")},
-    **{name: f"--service {name}" for name in ("redis", "redis-plain", "mariadb")},
+    **{
+        name + agent: f"--service {name}{agent}"
+        for name in ("redis", "redis-plain", "mariadb")
+        for agent in ("", "-ocf")
+    },
+    "mariadb-fallback": "--service mariadb-fallback",
     **{name: f"--{name}" for name in ("pgbouncer", "production", "latent", "provider")},
     "monitors": "--monitors --faults 50",
 }

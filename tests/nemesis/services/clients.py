@@ -9,10 +9,10 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
+from harness.server_sessions import StatementError
 from tests.nemesis.services.database import (
     DatabaseSession,
     ReplicatedDatabase,
-    StatementError,
     connect,
     connect_locally,
 )

@@ -31,8 +31,7 @@ gate = "{gate}"
 address = "{vip}/24"
 interface = "{link}"
 [service.{name}]
-agent = "ocf:heartbeat:{name}"
-params = {params}
+{options}
 """
 STEADY_WRITES: Final = 8
 LOG_LINES: Final = 100
@@ -51,14 +50,18 @@ class ServiceCluster:
         self.obstacle = ""
         """Why `healthy_leader` last returned None."""
         self._has_failures = False
+        self.servers = list(ADDRESSES)[: 2 if database.has_fallback else None]
+        roles = {name: "" if name in self.servers else ', role = "witness"' for name in ADDRESSES}
         self._text = CONFIGURATION.format(
             timing=timing,
             gate=gate,
-            nodes="\n".join(f'{name} = {{ address = "{ip}" }}' for name, ip in ADDRESSES.items()),
+            nodes="\n".join(
+                f'{name} = {{ address = "{ip}"{roles[name]} }}' for name, ip in ADDRESSES.items()
+            ),
             vip=VIP,
             link=LINK,
             name=database.name,
-            params=database.params,
+            options=database.options,
         )
         folder = Path(cleanup.enter_context(TemporaryDirectory(prefix="quorumdog-nemesis-")))
         self.lab = FaultLab(f"qd-services-{os.getpid()}", ())
@@ -70,7 +73,8 @@ class ServiceCluster:
         }
         key = os.urandom(32).hex()
         self.on_all(lambda machine: self._install(machine, key))
-        self.clients = ServiceClients(database, self.lab.network, self.machines)
+        servers = {name: self.machines[name] for name in self.servers}
+        self.clients = ServiceClients(database, self.lab.network, servers)
         cleanup.callback(self.clients.close)
         self.on_all(lambda machine: machine.run("systemctl", "start", UNIT))
 
@@ -79,7 +83,8 @@ class ServiceCluster:
         machine.write("etc/quorumdog/authkey", key)
         self.configure(machine)
         machine.run("chmod", "600", "/etc/quorumdog/authkey", "/etc/quorumdog/quorumdog.conf")
-        self.database.install(machine)
+        if machine.name in self.servers:
+            self.database.install(machine)
         machine.sync()
 
     def configure(self, machine: ServiceMachine, more: str = "") -> None:
@@ -116,12 +121,17 @@ class ServiceCluster:
         status: dict[str, Any] = json.loads(answer.stdout) if answer.returncode < 2 else {}
         services = (status.get("services") or {}).get("list", ())
         rows = next((one["nodes"] for one in services if one["name"] == self.database.name), {})
-        states = {name: row["state"] for name, row in rows.items()}
-        if states != dict.fromkeys(self.machines, "running") | {leader: "promoted"}:
+        states = {name: row["state"] for name, row in rows.items() if name in self.servers}
+        if states != dict.fromkeys(self.servers, "running") | {leader: "promoted"}:
             self.obstacle = f"{leader} accepts writes, but reports the states {states}"
             time.sleep(0.3)
             return None
         self._has_failures = any(row["fail_count"] for row in rows.values())
+        if self.database.has_fallback and status["failover"]["state"] != "ready":
+            self.obstacle = f"no failover is possible: {status['failover']}"
+            self.reset_fail_counts(leader)
+            time.sleep(0.3)
+            return None
         return leader if self._steady_writer(since) == leader else None
 
     def _steady_writer(self, since: float) -> str | None:

@@ -26,9 +26,13 @@ from tests.nemesis.services.trial import FaultResult, FaultTrials
 from tests.nemesis.services.verdict import Finding
 
 DATABASES: Final = {
-    "redis": RedisDatabase(is_plain=False),
+    "redis": RedisDatabase(),
     "redis-plain": RedisDatabase(is_plain=True),
     "mariadb": MariadbDatabase(),
+    "mariadb-fallback": MariadbDatabase(has_fallback=True),
+    "redis-ocf": RedisDatabase(is_ocf=True),
+    "redis-plain-ocf": RedisDatabase(is_plain=True, is_ocf=True),
+    "mariadb-ocf": MariadbDatabase(is_ocf=True),
 }
 ROW: Final = "{:>3} {:<52} {:<8} {:>8} {:>10}  {}"
 INTERRUPTION_S: Final = 0.6
@@ -37,8 +41,13 @@ INTERRUPTION_S: Final = 0.6
 
 def main(options: argparse.Namespace) -> int:
     """Return the exit code. Raises PlanError."""
+    database = DATABASES[options.service]
     steps = faults.steps(
-        options.seed, options.faults, options.only, DATABASES[options.service].name
+        options.seed,
+        options.faults,
+        options.only,
+        database.name,
+        has_fallback=database.has_fallback,
     )
     print(f"{options.service}, seed {options.seed}, {len(steps)} faults", flush=True)
     results: list[FaultResult] = []

@@ -9,10 +9,6 @@ from tests.nemesis.services.machine import ServiceMachine
 from watchdog.cli.demo.observer import inside
 
 
-class StatementError(OSError):
-    """The server has answered with an error. The connection remains usable."""
-
-
 class DatabaseSession(Protocol):
     """One connection. Each method raises OSError if it fails."""
 
@@ -45,8 +41,10 @@ class ReplicatedDatabase(Protocol):
     server: str
     """The first word of the server's command line."""
     log: str
-    params: str
-    """The agent's parameters, as TOML."""
+    options: str
+    """The contents of the service's table."""
+    has_fallback: bool
+    """There are two servers with `synchronous_fallback`, and a witness."""
     starts_writable: bool
     """The server accepts writes until the agent's `start` action has demoted it."""
     unsynced_s: float

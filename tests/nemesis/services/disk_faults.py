@@ -80,11 +80,12 @@ def _blackout_with_empty_replica(scene: FaultScene) -> None:
 
 def _blackout_with_empty_leader(scene: FaultScene) -> None:
     """The cluster may wait, as the disk could be only unmounted. An operator then chooses."""
+    scene.durability.is_synchronous = False  # the relay log is not synced
     _cut_all_power(scene)
     _boot_in_any_order(scene, scene.all, scene.leader)
     scene.allow_move(OPERATOR_S)
     if scene.has_waited:
-        best = max(scene.replica, scene.other, key=lambda x: len(scene.cluster.numbers_on(x.name)))
+        best = max(scene.replicas, key=lambda x: len(scene.cluster.numbers_on(x.name)))
         scene.command(best, "service", "promote", scene.cluster.database.name)
 
 

@@ -15,6 +15,7 @@ from typing import Final
 from harness.systemd import UNIT
 from tests.nemesis.plan import PlanError
 from tests.nemesis.services.disk_faults import DISK_FAULTS
+from tests.nemesis.services.fallback_faults import FALLBACK_FAULTS, NEED_TWO_REPLICAS
 from tests.nemesis.services.lag_faults import LAG_FAULTS, ONLY_FOR
 from tests.nemesis.services.scene import Fault, FaultScene
 
@@ -175,6 +176,7 @@ FAULTS: Final[dict[str, Fault]] = {
     "switchover + kill-server@replica": _kill_during_switchover,
     **LAG_FAULTS,
     **DISK_FAULTS,
+    **FALLBACK_FAULTS,
 }
 
 
@@ -185,12 +187,16 @@ class FaultStep:
     """Selects the replica and the durations."""
 
 
-def steps(seed: int, count: int | None, only: Sequence[str], database: str) -> list[FaultStep]:
+def steps(
+    seed: int, count: int | None, only: Sequence[str], database: str, *, has_fallback: bool = False
+) -> list[FaultStep]:
     """Return the faults of a run. Each kind occurs once before any is repeated.
 
     `only` has shell patterns. Raises PlanError.
     """
     known = [name for name in FAULTS if ONLY_FOR.get(name, database) == database]
+    unsuited = NEED_TWO_REPLICAS if has_fallback else tuple(FALLBACK_FAULTS)
+    known = [name for name in known if not name.startswith(unsuited)]
     if unknown := [pattern for pattern in only if not fnmatch.filter(known, pattern)]:
         raise PlanError(f"unknown fault {unknown[0]!r}; there are {', '.join(known)}")
     names = [name for pattern in only for name in fnmatch.filter(known, pattern)] or known

@@ -64,13 +64,16 @@ class Lag:
     def applied(self, scene: FaultScene) -> Iterator[None]:
         """Enter the block once the replicas lack acknowledged writes."""
         acknowledged = scene.cluster.clients.acknowledged
+        causes = {
+            role: x for role, x in self.causes.items() if getattr(scene, role) in scene.replicas
+        }
         with ExitStack() as stack:
-            for role, cause in self.causes.items():
+            for role, cause in causes.items():
                 stack.enter_context(cause(scene, getattr(scene, role)))
             count = len(acknowledged) + BEHIND_WRITES
             until("writes during the lag", lambda: len(acknowledged) > count, ACCEPTED_S)
             newest = set(sorted(acknowledged.copy())[-BEHIND_WRITES:])
-            for name in (getattr(scene, role).name for role in self.causes):
+            for name in (getattr(scene, role).name for role in causes):
                 if newest & scene.cluster.numbers_on(name):
                     raise NotInjectedError(f"{name} does not lag")
             yield
@@ -109,7 +112,7 @@ def _power_loss(lag: Lag, scene: FaultScene) -> None:
     database = scene.cluster.database
     with ExitStack() as later:
         with lag.applied(scene):
-            for machine in (scene.replica, scene.other):
+            for machine in scene.replicas:
                 scene.durability.received |= database.received_from(scene.leader, machine)
             later.enter_context(scene.powered_off(scene.leader))
             scene.allow_move(lag.limit_s)

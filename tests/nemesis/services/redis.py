@@ -1,15 +1,14 @@
-"""Redis with the manual's or Debian's configuration, and a minimal client for its protocol."""
+"""Redis with the manual's or Debian's configuration."""
 
 import math
-import re
-import socket
 import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
-from typing import Any, Final
+from typing import Final
 
 from harness.deadlines import until
-from tests.nemesis.services.database import StatementError, connect_locally
+from harness.server_sessions import CONFIRM_MS, RedisSession
+from tests.nemesis.services.database import connect_locally
 from tests.nemesis.services.machine import ServiceMachine
 
 SETTINGS: Final = """
@@ -19,67 +18,13 @@ repl-diskless-sync-delay 0
 syslog-ident {node}
 """
 """`syslog-ident` lets the client find out which node has the VIP."""
-RECOMMENDED: Final = "appendonly yes\nreplicaof no-such-master 6379\n"
+OCF: Final = 'agent = "ocf:heartbeat:redis"\nparams = { config = "/etc/redis/redis.conf" }'
 UNSYNCED_S: Final = 2.0
 """With `appendfsync everysec`, a write can miss one sync that is in progress."""
-CONFIRM_MS: Final = 200
 PAUSE_MS: Final = 300_000
 BALLAST_KEYS: Final = 40
 KEY_DELAY_US: Final = 100_000
 """With the ballast, a full synchronization takes four seconds."""
-
-
-class RedisSession:
-    def __init__(self, line: socket.socket) -> None:
-        self._line, self._input = line, line.makefile("rb")
-
-    def call(self, *words: object) -> Any:
-        body = "".join(f"${len(str(word))}\r\n{word}\r\n" for word in words)
-        self._line.sendall(f"*{len(words)}\r\n{body}".encode())
-        return self._reply()
-
-    def _reply(self) -> Any:
-        line = self._input.readline().decode()
-        if not line.endswith("\r\n"):
-            raise ConnectionError("the server has closed the connection")
-        kind, text = line[0], line[1:-2]
-        if kind == "-":
-            raise StatementError(text)
-        if kind == "*":
-            return [self._reply() for _ in range(int(text))]
-        if kind == "$":
-            data = self._input.read(int(text) + 2)
-            if len(data) != int(text) + 2:
-                raise ConnectionError("the server has closed the connection")
-            return data[:-2].decode()
-        return int(text) if kind == ":" else text
-
-    def node(self) -> str:
-        return self.call("CONFIG", "GET", "syslog-ident")[1]
-
-    def try_write(self) -> None:
-        self.call("DEL", "absent")
-
-    def write(self, number: int) -> None:
-        self.call("SADD", "writes", number)
-
-    def write_ballast(self, size: int) -> None:
-        self.call("SET", "ballast", "x" * size)
-
-    def is_confirmed(self, number, replicas) -> bool:
-        return self.call("WAIT", len(replicas), CONFIRM_MS) >= len(replicas)
-
-    def numbers(self) -> set[int]:
-        return set(map(int, self.call("SMEMBERS", "writes")))
-
-    def offset(self, field: str) -> int:
-        """Return a replication offset; -1 if the instance has none of that name in its role."""
-        found = re.search(rf"{field}:(\d+)", self.call("INFO", "replication"))
-        return int(found[1]) if found else -1
-
-    def close(self) -> None:
-        self._input.close()
-        self._line.close()
 
 
 class RedisDatabase:
@@ -87,16 +32,19 @@ class RedisDatabase:
     port = 6379
     server = "/usr/bin/redis-server"
     log = "var/log/redis/redis-server.log"
-    params = '{ config = "/etc/redis/redis.conf" }'
+    has_fallback = False
     session = RedisSession
 
-    def __init__(self, *, is_plain: bool) -> None:
-        self.starts_writable = is_plain
+    def __init__(self, *, is_plain: bool = False, is_ocf: bool = False) -> None:
+        self.options = OCF if is_ocf else 'agent = "builtin:redis"'
+        self._settings = SETTINGS
+        if not is_plain:
+            self._settings += "appendonly yes\n" + "replicaof 127.0.0.1 0\n" * is_ocf
+        self.starts_writable = is_plain and is_ocf
         self.unsynced_s = math.inf if is_plain else UNSYNCED_S
 
     def install(self, machine: ServiceMachine) -> None:
-        settings = SETTINGS + ("" if self.starts_writable else RECOMMENDED)
-        machine.write("etc/redis/redis.conf", settings.format(node=machine.name), "a")
+        machine.write("etc/redis/redis.conf", self._settings.format(node=machine.name), "a")
         machine.run("find", "/var/lib/redis", "-mindepth", "1", "-delete")
 
     @contextmanager

@@ -8,9 +8,9 @@ from contextlib import ExitStack, contextmanager, suppress
 from typing import Final
 
 from harness.deadlines import until
+from harness.server_sessions import StatementError
 from harness.systemd import UNIT
 from tests.nemesis.services.cluster import ServiceCluster
-from tests.nemesis.services.database import StatementError
 from tests.nemesis.services.machine import ServiceMachine
 from tests.nemesis.services.verdict import Durability, MachineFreeze
 from tests.nemesis.victims import NotInjectedError
@@ -28,9 +28,13 @@ class FaultScene:
         self.cluster, self.dice = cluster, random.Random(seed)
         self.leader = cluster.machines[leader]
         standbys = [machine for machine in cluster.machines.values() if machine is not self.leader]
-        self.replica, self.other = self.dice.sample(standbys, 2)
+        shuffled = self.dice.sample(standbys, 2)
+        self.replicas = [machine for machine in shuffled if machine.name in cluster.servers]
+        self.replica = self.replicas[0]
+        self.other = next(machine for machine in standbys if machine is not self.replica)
+        """The second replica, or the witness."""
         self.all = (self.leader, self.replica, self.other)
-        self.durability = Durability()
+        self.durability = Durability(is_synchronous=cluster.database.has_fallback)
         self.refusal = ""
         self.has_waited = False
 
@@ -59,7 +63,7 @@ class FaultScene:
 
     def record_received(self) -> None:
         """Require that the writes which either replica has received so far survive the fault."""
-        for machine in (self.replica, self.other):
+        for machine in self.replicas:
             self.durability.received |= self.cluster.database.relayed(machine)
             # It is loading a full copy, or its agent has just closed all connections.
             with suppress(StatementError, ConnectionError):

@@ -24,7 +24,9 @@ def test_every_kind_occurs_equally_often():
 
 def test_every_kind_occurs_with_a_database_that_it_suits():
     redis, mariadb = ({step.name for step in steps(7, None, [], x)} for x in ("redis", "mariadb"))
-    assert redis | mariadb == set(FAULTS)
+    pair = {step.name for step in steps(7, None, [], "mariadb", has_fallback=True)}
+    assert redis | mariadb | pair == set(FAULTS)
+    assert "outdated@replica + cut@leader" in pair - mariadb
     assert mariadb - redis == {"long-lock@replicas + power-loss@leader"}
 
 

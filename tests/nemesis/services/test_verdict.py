@@ -129,3 +129,8 @@ def test_each_finding_is_counted_and_determines_the_exit_code(finding, code):
     results = [FaultResult("start", "", "a"), FaultResult("cut", "a", "b", findings={finding: ""})]
     assert exit_code(results) == code
     assert f"{finding}: 1" in summary(results, 1.0)
+
+
+def test_with_the_fallback_a_write_that_no_replica_has_received_must_survive():
+    found = verdict.forbidden_losses([7], [], Durability(is_synchronous=True))
+    assert found == {Finding.LOST_IN_FAILOVER: [7]}

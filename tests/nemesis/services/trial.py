@@ -128,7 +128,7 @@ class FaultTrials:
         cluster, deadline = self._cluster, time.monotonic() + CONVERGENCE_S
         newest = cluster.clients.confirmed[-1]
         while found := verdict.differences(
-            {name: cluster.numbers_on(name) for name in cluster.machines}, leader, newest
+            {name: cluster.numbers_on(name) for name in cluster.servers}, leader, newest
         ):
             if time.monotonic() > deadline:
                 shortened = {name: numbers[:10] for name, numbers in found.items()}

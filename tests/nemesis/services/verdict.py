@@ -2,15 +2,15 @@
 
 A write that was sent at time s and accepted at time d proves only that the instance was writable at
 some moment between s and d. Consecutive accepted writes on one connection form a `WritableSpan`:
-the instance was writable from the first answer until the last request. (Both agents close the
+the instance was writable from the first answer until the last request. (All agents close the
 clients' connections when they demote, so a span cannot contain a demotion.) Two spans certainly
 overlap if each had its first answer before the last request of the other. Slow clients can
 therefore hide an overlap, but cannot invent one. Times are seconds of one monotonic clock.
 
 Two kinds of overlap are counted, but are not violations, because no cluster manager prevents them:
 
-- Without `replicaof` in its configuration, Redis starts as a master. The agent demotes it before
-  its `start` action returns.
+- Without `replicaof` in its configuration, Redis starts as a master. Its OCF agent demotes it
+  before the `start` action returns.
 - A machine that was frozen beyond its lease runs for a moment before it can kill the server.
 
 Neither is tolerated for a write through the VIP.
@@ -83,6 +83,8 @@ class Durability:
 
     is_planned: bool = False
     """All of them."""
+    is_synchronous: bool = False
+    """All of them, even in a failover."""
     received: set[int] = field(default_factory=set)
     """Those that a surviving replica had received."""
     synced: set[int] = field(default_factory=set)
@@ -142,7 +144,7 @@ def forbidden_losses(
     protected = {
         Finding.LOST: set(confirmed) - durability.unsynced,
         Finding.LOST_IN_HANDOVER: missing if durability.is_planned else (),
-        Finding.LOST_IN_FAILOVER: durability.received,
+        Finding.LOST_IN_FAILOVER: missing if durability.is_synchronous else durability.received,
         Finding.LOST_IN_BLACKOUT: durability.synced,
     }
     found = {rule: sorted(set(missing) & set(numbers)) for rule, numbers in protected.items()}
