@@ -198,7 +198,14 @@ def overload(scene: Scene) -> Iterator[IsPresent]:
         yield is_overloaded
 
 
+@contextmanager
+def switchover(scene: Scene) -> Iterator[IsPresent]:
+    scene.victim.run("quorumdog switchover --wait")
+    yield lambda: False
+
+
 FAULTS: Final = {
+    "switchover": Fault(switchover),
     "service-killed": Fault(partial(killed, "service"), disables=True),
     "service-frozen": Fault(partial(stopped, "service"), disables=True),
     "machine-lost": Fault(machine_lost, disables=True),
@@ -223,6 +230,8 @@ FAULTS: Final = {
 
 
 def applies(row: Row, fault: str, target: str) -> bool:
+    if fault == "switchover":
+        return bool(row.stored) and not row.peer and target == "coordinator"
     has_service = row.service and not (row.is_exclusive and target == "standby")
     if fault.startswith("service-") and not has_service:
         return False

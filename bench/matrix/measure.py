@@ -87,6 +87,11 @@ def run(chosen: argparse.Namespace) -> int:
         for target in chosen.targets
         if not ROWS[row].peer
     )
+    has_missed |= "coordinator" in chosen.targets and any(
+        goal.is_missed(cells)
+        for goal in results.RATIO_GOALS
+        if goal.own[0] in chosen.rows and goal.own[1] in chosen.faults
+    )
     return 2 if failures else int(has_missed)
 
 

@@ -5,7 +5,7 @@ import json
 import os
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from bench.matrix.faults import FAULTS, applies
 from bench.matrix.rows import ROWS
@@ -16,6 +16,36 @@ Cells = Mapping[str, Mapping[str, Any]]
 
 def key(row: str, fault: str, target: str) -> str:
     return f"{row}/{fault}@{target}"
+
+
+class RatioGoal(NamedTuple):
+    """The outage of a row and fault on the coordinator, as a multiple of another one."""
+
+    own: tuple[str, str]
+    other: tuple[str, str]
+    most: float
+
+    def measured(self, cells: Cells) -> float | None:
+        """Return None unless both cells have the same commit, and the other outage has ended."""
+        own, other = (cells.get(key(*one, "coordinator")) for one in (self.own, self.other))
+        if not (own and other and own["commit"] == other["commit"] and other["is_served"]):
+            return None
+        return float(own["outage_s"] / other["outage_s"])
+
+    def is_missed(self, cells: Cells) -> bool:
+        return (self.measured(cells) or 0) > self.most
+
+
+RATIO_GOALS: Final = tuple(
+    RatioGoal((row + size, fault), (other + size, other_fault), most)
+    for size in ("", "-large")
+    for row, fault, other, other_fault, most in (
+        ("redis", "service-killed", "sentinel", "service-killed", 0.2),
+        ("redis", "switchover", "sentinel", "service-killed", 0.1),
+        ("mariadb", "service-killed", "postgresql", "service-killed", 2),
+        ("mariadb", "switchover", "postgresql", "switchover", 2),
+    )
+)
 
 
 def read(file: Path) -> Cells:
@@ -72,4 +102,13 @@ def table(cells: Cells) -> str:
         for fault in FAULTS:
             if set(texts := [text(row, fault, target) for row in rows]) - {"-"}:
                 lines.append(f"| {fault} | {' | '.join(texts)} |")
+    if goals := [goal for goal in RATIO_GOALS if goal.own[0] in rows]:
+        lines += ["", "| outage | relative to | ratio | goal |", "|---|---|---|---|"]
+        lines += [_ratio_line(goal, cells) for goal in goals]
     return "\n".join(lines) + "\n"
+
+
+def _ratio_line(goal: RatioGoal, cells: Cells) -> str:
+    ratio, bold = goal.measured(cells), "**" * goal.is_missed(cells)
+    text = "?" if ratio is None else f"{bold}{ratio:.2f}{bold}"
+    return f"| {', '.join(goal.own)} | {', '.join(goal.other)} | {text} | {goal.most} |"

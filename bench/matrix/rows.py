@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from bench.ha import patroni
-from bench.matrix import networks
+from bench.matrix import networks, servers
 from bench.matrix.fencing import add_controller
 from harness.bgp import VIPS as BGP_VIPS
 from harness.clouds import FLOATING_IP
@@ -197,6 +197,32 @@ _DATABASE: Final = Row(
     stored=inserted,
     healthy=f"{HEALTHY}; {CAUGHT_UP}",
 )
+_REDIS: Final = Row(
+    servers.redis,
+    "redis-server",
+    (*DAEMON, "runner"),
+    "quorumdog",
+    request=servers.REDIS.write,
+    stored=servers.REDIS.stored,
+    healthy=f"{HEALTHY}; {servers.REDIS_IS_STEADY}",
+)
+_SENTINEL: Final = _REDIS._replace(
+    set_up=servers.sentinel,
+    helpers=(),
+    units="redis-server sentinel",
+    addresses=(ADDRESSES["a"], ADDRESSES["b"]),
+    vips=(),
+    peer="redis-sentinel",
+    healthy=f"{servers.REDIS_IS_STEADY}; {servers.SENTINEL_IS_READY}",
+)
+_MARIADB: Final = _REDIS._replace(
+    set_up=servers.mariadb,
+    service="mariadbd",
+    request=servers.MARIADB.write,
+    stored=servers.MARIADB.stored,
+    is_synchronous=True,
+    healthy=f"{HEALTHY}; {servers.MARIADB_IS_STEADY}",
+)
 _CHECKED: Final = (*DAEMON, "lifecheck")
 ROWS: Final = {
     "postgresql": _DATABASE,
@@ -226,6 +252,12 @@ ROWS: Final = {
         healthy=f"curl -fs -m 5 $(hostname -I | xargs):{patroni.API}/patroni | grep streaming;"
         + CAUGHT_UP,
     ),
+    "redis": _REDIS,
+    "redis-large": _REDIS._replace(set_up=partial(servers.redis, is_large=True)),
+    "sentinel": _SENTINEL,
+    "sentinel-large": _SENTINEL._replace(set_up=partial(servers.sentinel, is_large=True)),
+    "mariadb": _MARIADB,
+    "mariadb-large": _MARIADB._replace(set_up=partial(servers.mariadb, is_large=True)),
     "haproxy": Row(_haproxy, "haproxy", _CHECKED, "haproxy quorumdog"),
     "keepalived": Row(
         _keepalived,

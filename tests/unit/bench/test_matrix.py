@@ -138,6 +138,18 @@ def test_the_table_tells_unmeasured_cells_from_those_that_do_not_apply():
     ]
 
 
+@pytest.mark.parametrize(
+    ("outage_s", "commit", "shown"),
+    [(0.5, "new", "0.10"), (0.6, "new", "**0.12**"), (9, "old", "?")],
+)
+def test_a_switchover_is_compared_with_sentinel_at_the_same_commit(outage_s, commit, shown):
+    cells = {
+        "redis/switchover@coordinator": GOOD | {"outage_s": outage_s, "commit": commit},
+        "sentinel/service-killed@coordinator": GOOD | {"outage_s": 5},
+    }
+    assert f"| redis, switchover | sentinel, service-killed | {shown} |" in results.table(cells)
+
+
 def added(vip, node, at_s):
     return {"t": at_s * 10**9, "kind": "address", "node": node, "address": vip, "up": True}
 
