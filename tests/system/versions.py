@@ -1,5 +1,6 @@
-"""Selects the tests that apply to the version of PostgreSQL under test."""
+"""Selects the tests that apply to the version of PostgreSQL or MySQL under test."""
 
+import os
 import re
 import subprocess
 from functools import cache
@@ -22,6 +23,8 @@ def major_version() -> int:
 
 def is_supported(item: pytest.Item) -> bool:
     """Return False if the server is too old for a test, or was built without what it needs."""
+    if mysql := item.get_closest_marker("mysql"):
+        return os.environ.get("SERVER", "").startswith("-".join(("mysql", *mysql.args)))
     if item.get_closest_marker("postgresql_icu"):
         libraries = subprocess.check_output(["ldd", postgresql("postgres")], text=True)
         if "libicui18n" not in libraries:

@@ -209,6 +209,10 @@ def lag_notices(config: Config, node: str | None) -> Iterator[OptionProblem]:
         is_oracle = plan.target.endswith("/mysql") and not shutil.which("mariadb")
         if plan.where == "promoted" and plan.is_drbd:
             yield from _drbd_notices(config, plan)
+        elif plan.where == "promoted" and _uses_new_mysql(plan):
+            risk, remedy = durability.describe([durability.NEW_MYSQL])
+            why = "that server rejects the agent's CHANGE MASTER, so there can be no failover"
+            yield OptionProblem(("service", name, "agent"), f"[service.{name}] {risk}", why, remedy)
         elif plan.where == "promoted" and (is_oracle or not plan.lag_unit):
             yield OptionProblem(
                 ("service", name, "agent"),
@@ -218,6 +222,16 @@ def lag_notices(config: Config, node: str | None) -> Iterator[OptionProblem]:
                 "make each write wait for a replica, even a disconnected one, "
                 "or check the replica before a switchover",
             )
+
+
+def _uses_new_mysql(plan: ServicePlan) -> bool:
+    """A `binary` may be a wrapper that starts a server. The daemon then reports the version."""
+    if plan.engine != "mysql" or "binary" in plan.params:
+        return False
+    try:
+        return durability.is_new_mysql(asyncio.run(running.output_of("mysqld", "--version")))
+    except OSError:
+        return False
 
 
 def _drbd_notices(config: Config, plan: ServicePlan) -> Iterator[OptionProblem]:

@@ -222,7 +222,8 @@ locate() {
 
 # The agents mariadb and mysql search the client's vertical output, which quotes the statements of
 # applications unescaped, and pass what they find to `test` and to shell arithmetic. So they get
-# process lists without statements, and a status in which no value contains ": ".
+# process lists without statements, and a status in which no value contains ": ". They wait for
+# thread states with the word "master", for which MySQL has "source" since 8.0.26.
 #
 # The agent mysql starts a replica at the binary log position of the promotion. That skips whatever
 # the replica lacked then, so it is made to use its GTID. A restored server would also skip the
@@ -239,7 +240,8 @@ sql_client() {
         case $word in
         'SET GLOBAL '*'innodb_flush_log_at_trx_commit=1;') word="${word%??}3" ;;
         'SHOW PROCESSLIST\G')
-            word="SELECT user, state FROM information_schema.processlist WHERE user = 'system user'"
+            word="SELECT user, REPLACE(state, 'source', 'master')"
+            word="$word FROM information_schema.processlist WHERE user = 'system user'"
             ;;
         'SHOW PROCESSLIST')
             word='SELECT id, user, command FROM information_schema.processlist'

@@ -1,5 +1,6 @@
 """Finds the settings with which a running Redis or MariaDB server can lose acknowledged writes."""
 
+import re
 from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple
 
@@ -8,6 +9,7 @@ from watchdog.plan.services import ServicePlan
 REDIS_SETTINGS: Final = ("appendonly", "appendfsync", "no-appendfsync-on-rewrite")
 MARIADB_SETTINGS: Final = (
     "read_only",
+    "version",
     "sync_binlog",
     "innodb_flush_log_at_trx_commit",
     "log_slave_updates",
@@ -33,6 +35,16 @@ class UnsafeSetting(NamedTuple):
     """The line that the server's configuration needs."""
 
 
+NEW_MYSQL: Final = UnsafeSetting("a failover", "")
+"""No setting makes MySQL 8.4 accept `CHANGE MASTER` and `START SLAVE`, which its agent sends."""
+
+
+def is_new_mysql(version: str) -> bool:
+    """`version` is that variable, or the output of `mysqld --version`."""
+    found = re.search(r"(?:^|Ver )(\d{1,4})\.(\d{1,4})", version)
+    return bool(found and "MariaDB" not in version and (int(found[1]), int(found[2])) >= (8, 4))
+
+
 def unsafe_settings(plan: ServicePlan, values: Mapping[str, str]) -> list[UnsafeSetting]:
     """Judge the `values` that the server has reported. It may not have every setting."""
     return list(_of_redis(values) if plan.is_redis else _of_mariadb(plan, values))
@@ -40,6 +52,9 @@ def unsafe_settings(plan: ServicePlan, values: Mapping[str, str]) -> list[Unsafe
 
 def describe(found: list[UnsafeSetting]) -> tuple[str, str]:
     """Return the risk and the remedy, as phrases."""
+    if NEW_MYSQL in found:
+        risk = "cannot replicate, because its OCF agent does not support MySQL 8.4 or later"
+        return risk, "use MySQL 8.0 or MariaDB"
     events = " or ".join(dict.fromkeys(one.event for one in found))
     lines = ", ".join(f"`{one.correction}`" for one in found)
     return f"can lose writes in {events}", f"set {lines}"
@@ -55,6 +70,8 @@ def _of_redis(values: Mapping[str, str]) -> Iterator[UnsafeSetting]:
 
 
 def _of_mariadb(plan: ServicePlan, values: Mapping[str, str]) -> Iterator[UnsafeSetting]:
+    if plan.engine == "mysql" and is_new_mysql(values.get("version", "")):
+        yield NEW_MYSQL
     if values.get("sync_binlog", "1") != "1":
         yield UnsafeSetting(POWER, "sync_binlog = 1")
     is_semi_sync = plan.engine == "mariadb"

@@ -4,7 +4,11 @@ import pytest
 
 from tests.unit.watchdog.resources.services.rules.cluster import running, service
 from watchdog.resources.services.rules import events, summary
-from watchdog.resources.services.rules.durability import SEMI_SYNC_AT_START, unsafe_settings
+from watchdog.resources.services.rules.durability import (
+    SEMI_SYNC_AT_START,
+    describe,
+    unsafe_settings,
+)
 
 
 @pytest.mark.parametrize(
@@ -42,3 +46,12 @@ def test_init_rpl_role_is_unsafe_only_with_the_mysql_agent(agent):
 def test_starting_as_a_semi_synchronous_replica_is_unsafe_only_with_the_mysql_agent(agent, count):
     plan = service("db", kind="ocf", target=f"/{agent}")
     assert len(unsafe_settings(plan, {SEMI_SYNC_AT_START: "ON"})) == count
+
+
+@pytest.mark.parametrize(
+    ("version", "is_reported"),
+    [("8.0.33", False), ("8.4.2", True), ("9.1.0-1", True), ("11.8.1-MariaDB", False), ("", False)],
+)
+def test_a_version_of_mysql_that_cannot_replicate_is_reported(version, is_reported):
+    found = unsafe_settings(service("db", kind="ocf", target="/mysql"), {"version": version})
+    assert ("cannot replicate" in describe(found)[0]) == is_reported
