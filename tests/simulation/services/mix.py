@@ -8,6 +8,7 @@ from tests.simulation.mix import Mix, draw
 from tests.simulation.pairs.mix import OPERATOR
 from tests.simulation.postgresql.mix import GENERAL_KINDS, SWITCHOVERS
 from tests.simulation.services.agents import SERVICE, Agent, MariadbAgent, MysqlAgent, RedisAgent
+from tests.simulation.services.fallback import FallbackMariadb
 from tests.simulation.services.faults import NEED_EVIDENCE, SERVICE_FAULTS
 from tests.simulation.services.mariadb import Mariadb, SemiSyncMariadb
 from tests.simulation.services.redis import Redis, SnapshotRedis
@@ -34,7 +35,13 @@ class Engine(NamedTuple):
     def plan(self) -> ServicePlan:
         agent, target = f"ocf:heartbeat:{self.name}", f"/nonexistent/{self.name}"
         return ServicePlan(
-            SERVICE, agent, "ocf", target, where="promoted", notify_timeout_ms=45_000
+            SERVICE,
+            agent,
+            "ocf",
+            target,
+            where="promoted",
+            notify_timeout_ms=45_000,
+            synchronous_fallback=issubclass(self.server, FallbackMariadb),
         )
 
 
@@ -42,6 +49,7 @@ REDIS: Final = Engine("redis", RedisAgent, Redis)
 SNAPSHOT_REDIS: Final = Engine("redis", RedisAgent, SnapshotRedis)
 MYSQL: Final = Engine("mysql", MysqlAgent, Mariadb)
 MARIADB: Final = Engine("mariadb", MariadbAgent, SemiSyncMariadb)
+MARIADB_FALLBACK: Final = Engine("mariadb", MariadbAgent, FallbackMariadb)
 OPAQUE: Final = Engine("opaque", RedisAgent, Redis)
 """Redis under a name that the runner does not know: it has neither a position nor a stamp."""
 MEASURED_SHARE: Final = 0.85
