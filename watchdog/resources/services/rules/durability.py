@@ -93,7 +93,7 @@ def _of_mariadb(plan: ServicePlan, values: Mapping[str, str]) -> Iterator[Unsafe
         if values.get(SEMI_SYNC_AT_START) == "ON":
             yield UnsafeSetting("a crash", "rpl_semi_sync_slave_enabled = OFF")
         return
-    if values.get("rpl_semi_sync_master_enabled") == "OFF":
+    if values.get("rpl_semi_sync_master_enabled") == "OFF" and not plan.synchronous_fallback:
         yield UnsafeSetting("a failover", "rpl_semi_sync_master_enabled = ON")
     timeout = values.get("rpl_semi_sync_master_timeout", "")
     if timeout.isdecimal() and int(timeout) < LONG_MS:
