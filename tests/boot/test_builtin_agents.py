@@ -69,6 +69,7 @@ class Cluster:
         for number, name in enumerate(SERVERS, 1):
             self.engine.prepare(self.machines[name], number, is_ocf=text == self.ocf)
             self.machines[name].run("systemctl", "disable", self.engine.unit)
+            self.machines[name].run("systemctl", "start", "basic.target")  # this empties /tmp
         for machine in self.machines.values():
             (machine.root / "etc/quorumdog/quorumdog.conf").write_text(text)
 
