@@ -1,13 +1,17 @@
 """The built-in agents with Debian's units, and the change to them from the OCF agents."""
 
 import json
+import time
 
 import pytest
 
 from tests.boot import test_mariadb
 from tests.boot.machines import CONFIGURATION, VIP, configure, connected
+from watchdog.status.parse import normalize
+from watchdog.status.services import services
 
 WAIT_S = 120
+HARMLESS = {"config_differs"}
 SERVERS = ("alpha", "beta")
 PASSWORD = "hunter2"
 
@@ -82,9 +86,14 @@ class Cluster:
         servers, engine = [self.machines[name] for name in SERVERS], self.engine
 
         def is_ready(machine):
+            time.sleep(1)
             status = json.loads(machine.run("quorumdog", "status", "--json", check=False) or "{}")
-            nodes = [x for row in status.get("services") or () for x in row["nodes"].values()]
-            codes = {problem["code"] for problem in status.get("problems", ())}
+            if "problems" not in status:
+                return False
+            nodes = [x for row in services(normalize(status)) for x in row["nodes"].values()]
+            codes = {
+                problem["code"] for problem in status["problems"] if problem["severity"] != "note"
+            }
             return {"promoted", "running"} <= {x["state"] for x in nodes} and codes <= HARMLESS
 
         try:
@@ -107,9 +116,6 @@ class Cluster:
 
     def show(self, machine, name):
         return machine.run("systemctl", "show", "-P", name, self.engine.unit).strip()
-
-
-HARMLESS = {"config_differs"}
 
 
 @pytest.fixture(params=[Redis, Mariadb])
