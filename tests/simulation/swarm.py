@@ -21,7 +21,12 @@ from tests.simulation.pairs.mix import FIRST_PAIR_SEED, draw_pair
 from tests.simulation.pairs.world import PairWorld
 from tests.simulation.postgresql.mix import FIRST_SEED, draw_cluster
 from tests.simulation.postgresql.pairs import world_class
-from tests.simulation.services.mix import FIRST_SERVICE_SEED, draw_service
+from tests.simulation.services.mix import (
+    FIRST_BUILTIN_SEED,
+    FIRST_SERVICE_SEED,
+    draw_builtin,
+    draw_service,
+)
 from tests.simulation.services.world import ServiceWorld
 from tests.simulation.world import World
 from watchdog.timing.instant import SECOND
@@ -70,9 +75,10 @@ def run_seed(
         workload = world.engine.label if isinstance(world, ServiceWorld) else workload_of(seed)
         cluster = f"liveness {workload} {world.mix.two_node or world.mix.topology}"
     elif seed >= FIRST_SERVICE_SEED:
-        mix, engine, existing = draw_service(seed, profile=profile, topology=topology)
+        draw_one = draw_builtin if seed >= FIRST_BUILTIN_SEED else draw_service
+        mix, engine, existing = draw_one(seed, profile=profile, topology=topology)
         world = ServiceWorld(mix, engine, existing)
-        cluster = f"{engine.name} {mix.two_node or mix.topology}"
+        cluster = f"{engine.label} {mix.two_node or mix.topology}"
     elif seed >= FIRST_SEED:
         mix, database = draw_cluster(seed, profile=profile, topology=topology)
         world = world_class(mix.two_node)(mix, database, outcomes_only=outcomes_only)

@@ -52,7 +52,7 @@ class DataDoubt:
             self._linked_ns, self._current = {}, {}
         if self._primary and (primary or self._primary.machine.kernel.held_epoch):
             is_watched = is_operable(self._primary.machine)
-            if not is_watched or (primary and not primary.process.is_frozen):
+            if not is_watched or (primary and not primary.process.is_stalled):
                 self._led_ns = now if self._is_heard(self._primary.machine) else self._led_ns
         working = [x for x in world.machines if is_operable(x) and world.is_network_fast]
         for machine in world.machines:
@@ -116,7 +116,7 @@ class DataDoubt:
 
 
 def _keeps_up(server: Server, primary: Server) -> bool:
-    is_linked = server.replicates_from(primary) and not server.process.is_frozen
+    is_linked = server.replicates_from(primary) and not server.process.is_stalled
     return is_linked and len(primary.data.written) - len(server.data.written) < 5
 
 

@@ -13,7 +13,7 @@ from tests.simulation.mix import MEMBERS, STOP_ALL, Mix, draw
 from tests.simulation.pairs.mix import MODES, OPERATOR, draw_pair
 from tests.simulation.postgresql.mix import draw_cluster
 from tests.simulation.services.faults import DAMAGE_FAULTS, RACK_OUTAGE
-from tests.simulation.services.mix import MARIADB, REDIS, SNAPSHOT_REDIS, draw_service
+from tests.simulation.services.mix import draw_builtin
 from watchdog.timing.instant import SECOND
 
 FIRST_LIVENESS_SEED: Final = 3_000_000_000
@@ -21,6 +21,7 @@ WORKLOADS: Final = ("election", "services", "postgresql")
 FIRST_REPLICATED_SEED: Final = 4_000_000_000
 REPLICATED: Final = "replicated"
 """This workload needs much more CPU time, and has its own seeds."""
+OCF_SHARE: Final = 0.2
 PAIR_SHARE: Final = 0.2
 """Of the seeds without a workload."""
 OMITTED: Final = (
@@ -68,8 +69,9 @@ def draw_world(
 def _draw_replicated(
     seed: int, rng: Random, profile: str | None, topology: str | None
 ) -> LivenessWorld:
-    mix, _, _ = draw_service(seed, profile=profile, topology=topology)
-    engine = rng.choice((REDIS, SNAPSHOT_REDIS, MARIADB))
+    mix, engine, _ = draw_builtin(seed, profile=profile, topology=topology)
+    if rng.random() < OCF_SHARE:
+        engine = engine._replace(builtin_on=())
     mix = _with_short_round(replace(mix, kinds=(*mix.kinds, *[RACK_OUTAGE] * 2)), rng)
     if mix.two_node:
         return ReplicatedPairWorld(replace(mix, two_node=rng.choice(MODES)), engine)

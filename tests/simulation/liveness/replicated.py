@@ -34,6 +34,7 @@ class ReplicatedLivenessWorld(LivenessWorld, ServiceWorld):
     workload_faults = MANAGER_FAULTS | {
         "server crashes": PermanentFault(_crash_server),
         "server freezes": PermanentFault(_freeze_server, HUNG_S),
+        "data disk full": PermanentFault(lambda x: setattr(x.server, "is_disk_full", True), 10),
     }
     workload_ns = 15 * SECOND
     recovery_ns = RECOVERY_NS // 2

@@ -115,7 +115,9 @@ class PlainServiceWorld(LivenessWorld):
     @property
     def engine(self) -> SimpleNamespace:
         before_vip = self.context.rng("before_vip").random() < 0.5
-        return SimpleNamespace(plan=replace(PLAN, before_vip=before_vip), server=PlainServer)
+        return SimpleNamespace(
+            plan=replace(PLAN, before_vip=before_vip), server=PlainServer, builtin_on=()
+        )
 
     def _new_machine(self, name: str) -> Machine:
         self.file = replace(

@@ -56,7 +56,8 @@ class WriteChecker:
         voters = [x for x in awake if primary and x.reaches(primary.machine)]
         can_record = primary and primary.machine in voters and world.is_quorum(voters)
         leased_by = [x for x in world.machines if primary and x.votes_for(primary.machine)]
-        if primary and world.is_network_fast and world.is_quorum(leased_by):
+        is_serving = primary and not (primary.process.is_stalled or primary.is_disk_full)
+        if is_serving and world.is_network_fast and world.is_quorum(leased_by):
             facts.append(("notices", primary.process))
         for server in world.servers if can_record else ():
             is_linked = server is primary or server.replicates_from(primary)

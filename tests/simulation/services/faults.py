@@ -119,6 +119,18 @@ def blackout(world: World, rng: Random) -> bool:
     return True
 
 
+def _stall(name: str, world: World, rng: Random) -> bool:
+    server = _victim(world, rng)
+    if (run := server.process) is None or (
+        name == "runs_script" and not world.engine.plan.is_redis
+    ):
+        return False
+    setattr(run, name, True)
+    server.trace(name)
+    world.later(_duration_ns(rng), setattr, run, name, False)
+    return True
+
+
 def rack_outage(world: World, rng: Random) -> bool:
     """Some machines lose power together, and return together."""
     down_ns = _duration_ns(rng)
@@ -201,5 +213,11 @@ SERVICE_FAULTS: Final[dict[str, Fault]] = {
     },
 }
 RACK_OUTAGE: Final = "rack outage"
-FURTHER_FAULTS: Final[dict[str, Fault]] = {RACK_OUTAGE: rack_outage}
+FURTHER_FAULTS: Final[dict[str, Fault]] = {
+    RACK_OUTAGE: rack_outage,
+    "server frozen": partial(_stall, "is_frozen"),
+    "long script": partial(_stall, "runs_script"),
+    "too many clients": partial(_set_for_a_while, "has_too_many_clients", True, False),
+    "data disk full": partial(_set_for_a_while, "is_disk_full", True, False),
+}
 """The seeds of `draw_service` omit these, so that each keeps its meaning."""

@@ -8,10 +8,13 @@ from typing import Any, Final
 
 from tests.simulation.clocks import wall_ms
 from tests.simulation.postgresql.event_loop import local_machine
+from tests.simulation.services.builtin import while_alive
 from watchdog.resources import process
-from watchdog.resources.services import ocf_environment, runner, stamp_file
+from watchdog.resources.agents import builtin
+from watchdog.resources.services import ocf_environment, redis_config, runner, stamp_file
 from watchdog.resources.services.mariadb import MariadbServer
 from watchdog.resources.services.redis import RedisServer
+from watchdog.resources.services.rules.health import Health, NotServingError
 from watchdog.resources.services.rules.state import DataStamp, FileExtent
 from watchdog.timing import clock
 from watchdog.timing.instant import MS
@@ -66,6 +69,8 @@ def _read_stamp(*_: object) -> object:
 
 def _write_stamp(_path: object, _owner: str, stamp: object) -> None:
     _check_disk()
+    if local_machine().server.is_disk_full:
+        raise OSError(28, "No space left on device")
     local_machine().server.data.stamp = stamp
 
 
@@ -90,7 +95,9 @@ async def _ask_server(_: object, request: str) -> Any:
     server = local_machine().server
     while server.process and (server.process.is_frozen or server.ignores_queries):  # noqa: ASYNC110
         await asyncio.sleep(0.25)
-    if server.process is None or server.refuses_queries:
+    if server.process is None:
+        raise NotServingError(Health.NOT_LISTENING, "connection refused")
+    if server.refuses_queries:
         raise ConnectionRefusedError("connection refused")
     return server.respond_to(request)
 
@@ -132,6 +139,8 @@ REPLACEMENTS: Final[tuple[tuple[Any, str, Any], ...]] = (
     (stamp_file, "last_modified", _last_modified),
     (stamp_file, "read_stopped", _read_stopped),
     (stamp_file, "extent_of", _extent_of),
+    (builtin, "while_alive", while_alive),
+    (redis_config, "read", lambda _: {}),
     (RedisServer, "trim_log", _nothing),
     (RedisServer, "_send", _ask_server),
     (MariadbServer, "_query", _ask_server),

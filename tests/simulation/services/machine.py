@@ -9,6 +9,7 @@ from tests.simulation.kernel import Kernel
 from tests.simulation.node_process import GUARD_DELAY_NS, NodeProcess
 from tests.simulation.pairs.machine import PairMachine
 from tests.simulation.services.agents import AttributeFiles
+from tests.simulation.services.builtin import BuiltinWorker
 from tests.simulation.services.runner_process import RunnerProcess
 from tests.simulation.services.worker import SimulatedWorker
 from watchdog.child.packets import VipsWanted
@@ -81,6 +82,9 @@ class ServiceMachine(PairMachine):
         super().__init__(world.context, len(world.machines), name, file)
         self.has_services = not file.members[self.index].witness
         self.engine = world.engine
+        self.plan = self.engine.plan
+        if self.index in self.engine.builtin_on:
+            self.plan, self.worker_class = self.engine.builtin_plan, BuiltinWorker
         self.server = self.engine.server(self, world.checker)
         self.kernel = ServiceKernel(self)
         self.keeper = RunnerProcess(self)

@@ -9,6 +9,7 @@ from typing import Final
 from tests.simulation.services.data import History, is_prefix
 from tests.simulation.services.server import Server
 from watchdog.resources.services import mariadb as client
+from watchdog.resources.services import mariadb_driver as driver
 
 CLIENTS: Final = 3
 DIVERGED: Final = 1236
@@ -24,6 +25,7 @@ class Mariadb(Server):
 
     _waiting: History = ()
     """The commits that are in the binary log, but not yet in InnoDB."""
+    _host = ""
 
     def start(self) -> None:
         super().start()
@@ -56,11 +58,15 @@ class Mariadb(Server):
     def respond_to(self, statements: str) -> dict[str, str]:
         if statements == client.STATUS:
             return self._status()
-        if statements == client.HEALTH:
-            return {}
-        if statements == "UNLOCK TABLES":
-            self.end_session()
-            return {}
+        if statements in (client.HEALTH, driver.ROLE):
+            return {
+                "is_writable": str(int(self.is_primary)),
+                "has_binlog": "1",
+                "most": "1",
+                "connected": str(int(self.has_too_many_clients)),
+                "lacks_space": str(int(self.is_disk_full)),
+                "written": gtid_of(self.data.written),
+            }
         if statements == client.TABLES:
             return {"count": str(int(bool(self.data.written)))}
         if "AS names" in statements:
@@ -71,7 +77,20 @@ class Mariadb(Server):
             return {"Value": str(1 + len(self.data.written) - len(self._waiting))}
         if "@@datadir" in statements:
             return {"path": b"/nonexistent".hex()}
-        if "WITH READ LOCK" in statements:
+        self._execute(statements)
+        return {}
+
+    def _execute(self, statements: str) -> None:
+        if statements == driver.PROMOTE:
+            self.is_synchronous = True
+            self.promote()
+        elif statements.startswith("CHANGE MASTER TO MASTER_HOST"):
+            self._host = statements.split("'")[1]
+        elif statements == driver.REPLICATE:
+            self.change_source(self.peer(self._host))
+        elif statements == "UNLOCK TABLES":
+            self.end_session()
+        elif "WITH READ LOCK" in statements:
             self.process.blocked_until_ns = math.inf
         elif "read_only = ON" in statements:
             self.make_read_only()
@@ -85,7 +104,6 @@ class Mariadb(Server):
             ("SHOW GLOBAL", "BEGIN NOT ATOMIC", "CHANGE MASTER", "SELECT 0 /*M!", client.AT_START)
         ):
             raise NotImplementedError(statements)
-        return {}
 
     def end_session(self) -> None:
         if self.process is not None:
@@ -102,6 +120,7 @@ class Mariadb(Server):
         if not self.is_configured:
             return status
         return status | {
+            "Master_Host": self._host,
             "Slave_IO_Running": "Yes" if run.link else "Connecting" if run.source else "No",
             "Slave_SQL_Running": "Yes" if self.is_applying else "No",
             "Gtid_IO_Pos": gtid_of(run.received),

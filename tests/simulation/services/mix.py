@@ -9,15 +9,19 @@ from tests.simulation.pairs.mix import OPERATOR
 from tests.simulation.postgresql.mix import GENERAL_KINDS, SWITCHOVERS
 from tests.simulation.services.agents import SERVICE, Agent, MariadbAgent, MysqlAgent, RedisAgent
 from tests.simulation.services.fallback import FallbackMariadb
-from tests.simulation.services.faults import NEED_EVIDENCE, SERVICE_FAULTS
+from tests.simulation.services.faults import FURTHER_FAULTS, NEED_EVIDENCE, SERVICE_FAULTS
 from tests.simulation.services.mariadb import Mariadb, SemiSyncMariadb
 from tests.simulation.services.redis import Redis, SnapshotRedis
 from tests.simulation.services.server import Server
 from watchdog.plan.services import ServicePlan
+from watchdog.resources.agents import engines
 from watchdog.timing.instant import SECOND
 
 FIRST_SERVICE_SEED: Final = 2_000_000_000
 """Seeds from here on run a replicated service."""
+FIRST_BUILTIN_SEED: Final = 2_500_000_000
+"""Seeds from here on have a built-in agent on some or all nodes."""
+ALL_NODES: Final = tuple(range(5))
 UNGUARDED: Final = "freeze of user space"
 """Left out: without guardian and sentinel, only fencing can stop a primary."""
 
@@ -26,10 +30,24 @@ class Engine(NamedTuple):
     name: str
     agent: type[Agent]
     server: type[Server]
+    builtin_on: tuple[int, ...] = ()
+    """The indexes of the machines that use the built-in agent instead of `agent`."""
 
     @property
     def label(self) -> str:
-        return "snapshot " * (self.server is SnapshotRedis) + self.name
+        kind = {(): "", ALL_NODES: "built-in "}.get(self.builtin_on, "mixed ")
+        variant = {SnapshotRedis: " snapshot", FallbackMariadb: " fallback"}.get(self.server, "")
+        return kind + self.name + variant
+
+    @property
+    def builtin(self) -> "Engine":
+        return self._replace(builtin_on=ALL_NODES)
+
+    @property
+    def builtin_plan(self) -> ServicePlan:
+        timeouts = {f"{action}_timeout_ms": x for action, x in engines.TIMEOUTS_MS.items()}
+        plan = replace(self.plan, agent=f"builtin:{self.name}", kind="builtin", target=self.name)
+        return replace(plan, monitors=(engines.MONITOR,), **timeouts)
 
     @property
     def plan(self) -> ServicePlan:
@@ -55,6 +73,7 @@ OPAQUE: Final = Engine("opaque", RedisAgent, Redis)
 MEASURED_SHARE: Final = 0.85
 SNAPSHOT_SHARE: Final = 0.3
 """Of the seeds with Redis."""
+MIXED_SHARE: Final = 0.25
 
 
 def draw_service(
@@ -87,3 +106,15 @@ def draw_service(
     if engine is REDIS and rng.random() < SNAPSHOT_SHARE:
         engine = SNAPSHOT_REDIS
     return mix, engine, existing
+
+
+def draw_builtin(
+    seed: int, *, profile: str | None = None, topology: str | None = None
+) -> tuple[Mix, Engine, list[int]]:
+    """Like `draw_service`, with built-in agents, the fallback, and servers that cannot serve."""
+    mix, _, existing = draw_service(seed, profile=profile, topology=topology)
+    rng = Random(f"builtin/{seed}")
+    (engine,) = rng.choices((REDIS, SNAPSHOT_REDIS, MARIADB, MARIADB_FALLBACK), (3, 1, 1, 4))
+    nodes = rng.choice(((0,), (1,), (0, 2), (1, 2))) if rng.random() < MIXED_SHARE else ALL_NODES
+    kinds = [kind for kind in FURTHER_FAULTS if rng.random() < 0.4]
+    return replace(mix, kinds=(*mix.kinds, *kinds)), engine._replace(builtin_on=nodes), existing

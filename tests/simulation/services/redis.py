@@ -7,10 +7,19 @@ from watchdog.timing.instant import MS, SECOND
 
 WRITE_SIZE: Final = 50
 NO_STREAM: Final = "0" * 40, -2
-SETTINGS: Final = {"dir": "/nonexistent", "dbfilename": "dump.rdb", "appendonly": "yes"}
+SETTINGS: Final = {
+    "dir": "/nonexistent",
+    "dbfilename": "dump.rdb",
+    "appendonly": "yes",
+    "port": "6379",
+    "save": "3600 1",
+    "stop-writes-on-bgsave-error": "yes",
+}
 
 
 class Redis(Server):
+    disk_errors = ("aof_enabled:1", "aof_last_write_status:err")
+
     def start(self) -> None:
         self._stream, self._offset, self._former = self._new_id(), 0, NO_STREAM
         self._has_backlog = False
@@ -23,25 +32,48 @@ class Redis(Server):
         super().promote()
 
     def respond_to(self, command: str) -> str:
+        if self.process.runs_script:
+            return "-BUSY Redis is busy running a script\r\n"
         match command.split():
             case ["INFO", *_]:
                 return "\r\n".join(["$0", *self._info(), ""])
             case ["CONFIG", "GET", name]:
                 return f"*2\r\n$0\r\n{name}\r\n$0\r\n{SETTINGS.get(name, '')}\r\n"
+            case ["ROLE"]:
+                source = self.process.source
+                is_reached = source and source.process and self.machine.reaches(source.machine)
+                return f"+ {'sync' if is_reached and not self.is_link_broken else 'connect'}\r\n"
+        self._execute(command)
+        return "+OK\r\n"
+
+    def _execute(self, command: str) -> None:
+        match command.split():
             case ["CLIENT", "PAUSE", duration_ms, "WRITE"]:
                 self.process.blocked_until_ns = self.heap.now + int(duration_ms) * MS
             case ["CLIENT", "UNPAUSE"]:
                 self.process.blocked_until_ns = 0
-            case ["SLAVEOF", "127.0.0.1", "0"]:
-                self.follow(None)
+            case ["REPLICAOF", "NO", "ONE"]:
+                if not self.is_primary:
+                    self.promote()
+            case ["SLAVEOF" | "REPLICAOF", host, port]:
+                self.follow(None if port == "0" else self.peer(host))
+            case ["SHUTDOWN", *_]:
+                self.shut_down()
+                raise ConnectionResetError("connection closed")
+            case ["CLIENT", "KILL", *_]:
+                pass
             case _:
                 raise NotImplementedError(command)
-        return "+OK\r\n"
 
     def _info(self) -> list[str]:
         link = f"master_link_status:{'up' if self.process.link else 'down'}"
+        source = self.process.source
+        host, port = (source.machine.address, 6379) if source else ("127.0.0.1", 0)
+        replica = ["role:slave", link, f"master_host:{host}", f"master_port:{port}"]
         return [
-            *(["role:master"] if self.is_primary else ["role:slave", link]),
+            *(["role:master"] if self.is_primary else replica),
+            *(self.disk_errors if self.is_disk_full else ()),
+            *(["maxclients:9", "connected_clients:9"] if self.has_too_many_clients else ()),
             f"master_replid:{self._stream}",
             f"master_repl_offset:{self._offset}",
             *([f"db0:keys={len(self.data.written)},expires=0"] if self.data.written else []),
@@ -95,6 +127,7 @@ class Redis(Server):
 class SnapshotRedis(Redis):
     """With `appendonly no`. It saves only for a full copy, at a clean stop, or on request."""
 
+    disk_errors = ("rdb_last_bgsave_status:err",)
     has_crashed = False
     """Since it was last promoted."""
 
@@ -106,7 +139,9 @@ class SnapshotRedis(Redis):
         super().promote()
 
     def shut_down(self) -> None:
-        if self.process is not None:
+        if self.is_disk_full:  # it refuses, and is killed
+            self.kill()
+        elif self.process is not None:
             self.save()
             super().kill()
 

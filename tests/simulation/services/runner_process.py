@@ -72,7 +72,7 @@ def _node_plan(machine: Any) -> SimpleNamespace:
         members=members,
         file_members=members,
         is_witness=not machine.has_services,
-        services=(machine.engine.plan,) if machine.has_services else (),
+        services=(machine.plan,) if machine.has_services else (),
         witnessed=() if machine.has_services else (SERVICE,),
         has_runner=True,
         data_dir="/nonexistent",

@@ -1,7 +1,7 @@
 """What Redis and MariaDB have in common: a process, its clients, and a link to a source."""
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Final
 
 from tests.simulation.services.data import DataDirectory, History, extended
@@ -29,6 +29,14 @@ class Process:
     is_frozen: bool = False
     has_replicated: bool = False
     on_exit: Callable[[], object] | None = None
+    watchers: list[Callable[[], object]] = field(default_factory=list)
+    """These are also called at its exit."""
+    runs_script: bool = False
+    """Redis replies BUSY to everything."""
+
+    @property
+    def is_stalled(self) -> bool:
+        return self.is_frozen or self.runs_script
 
 
 class Server:
@@ -51,7 +59,10 @@ class Server:
         self.is_link_broken = self.is_link_slow = False
         self.is_apply_broken = self.is_apply_slow = False
         self.refuses_queries = self.ignores_queries = self.is_link_silent = False
+        self.is_disk_full = self.has_too_many_clients = False
         self.slowness_s = 0.0
+        if self.process is not None:
+            self.process.is_frozen = self.process.runs_script = False
 
     def trace(self, text: str) -> None:
         if log := self.machine.context.log:
@@ -66,7 +77,14 @@ class Server:
         return f"{'primary' if run.is_primary else role}, has {count} writes"
 
     def peer(self, name: str) -> "Server | None":
-        return next((x.server for x in self.machine.context.machines if x.name == name), None)
+        """Find a server by its name or its address."""
+        machines = self.machine.context.machines
+        return next((x.server for x in machines if name in (x.name, x.address)), None)
+
+    @property
+    def refuses_connections(self) -> bool:
+        """An OCF agent needs a new one for each action."""
+        return bool(self.process) and (self.process.runs_script or self.has_too_many_clients)
 
     @property
     def is_primary(self) -> bool:
@@ -90,8 +108,8 @@ class Server:
         run, self.process = self.process, None
         if run is not None:
             self.trace("exited")
-            if run.on_exit is not None:
-                run.on_exit()
+            for callback in filter(None, (run.on_exit, *run.watchers)):
+                callback()
 
     def lose_power(self) -> None:
         self.kill()
@@ -113,7 +131,7 @@ class Server:
         if run is not self.process:
             return
         self.heap.after(self.rng.randrange(50 * MS, 150 * MS), self._step, run)
-        if self.machine.kernel.suspended or run.is_frozen:
+        if self.machine.kernel.suspended or run.is_stalled or self.is_disk_full:
             return
         if run.is_primary:
             is_open = self.machine.is_serving and self.heap.now >= run.blocked_until_ns
@@ -125,7 +143,7 @@ class Server:
 
     def _replicate(self, run: Process, source: "Server") -> None:
         now, is_reachable = self.heap.now, self.machine.reaches(source.machine)
-        is_reachable &= not (self.is_link_silent or (source.process and source.process.is_frozen))
+        is_reachable &= not (self.is_link_silent or (source.process and source.process.is_stalled))
         is_closed = is_reachable and not (self.replicates_from(source) and source._may_send())
         if run.link and (is_closed or self.is_link_broken or now - run.heard_ns > SILENCE_NS):
             run.link = None

@@ -40,7 +40,11 @@ class SimulatedWorker:
             await asyncio.sleep(self._plan.monitors[0].timeout_ms / 1000)
             if run.is_frozen:
                 return "failed", "monitor: timed out"
-        state = self.agent.monitor() if self._server.process else "stopped"
+        if self._server.refuses_connections:
+            return "failed", "monitor: cannot connect"
+        return self._outcome(job, self.agent.monitor() if self._server.process else "stopped")
+
+    def _outcome(self, job: AgentJob, state: Any) -> Outcome:
         goals = {"monitor": state, "promote": "promoted", "stop": "stopped"}
         if state != goals.get(job.verb, "running"):
             return "failed", f"after {job.verb}, monitor reports {state}"
@@ -56,6 +60,8 @@ class SimulatedWorker:
         await self._delay()
         try:
             async with asyncio.timeout(self._plan.notify_timeout_ms / 1000):
+                if not await self._connect():
+                    return AgentResult(False, "failed", "cannot connect")
                 if self._server.process:
                     await self.agent.notify(event)
         except TimeoutError:
@@ -67,7 +73,9 @@ class SimulatedWorker:
         server = self._server
         if server.process:
             server.process.on_exit = None
-            if server.process.is_frozen and job.verb == "stop":
+            if job.kill_after_ms == 0:
+                server.kill()
+            elif server.process.is_stalled and job.verb == "stop":
                 await self._delay((job.kill_after_ms or self._plan.stop_timeout_ms) / 1000)
                 server.kill()
         if job.verb == "promote":
@@ -75,17 +83,23 @@ class SimulatedWorker:
                 return "there is no lease"
             self._kernel.held_epoch = job.epoch
         await self._delay(server.slowness_s)
-        if job.verb in ("promote", "demote") and not server.process:
-            return "not running"
         if job.verb == "start" and not server.can_start:
             return "it has exited"
         try:
             async with asyncio.timeout(getattr(self._plan, f"{job.verb}_timeout_ms") / 1000):
+                needs_server = job.verb in ("promote", "demote")
+                if needs_server and not (await self._connect() and server.process):
+                    return "cannot connect"
                 if not (job.verb == "start" and server.process):
                     await getattr(self.agent, job.verb)()
         except TimeoutError:
             return "timed out"
         return ""
+
+    async def _connect(self) -> bool:
+        while self._server.process and self._server.process.is_frozen:  # noqa: ASYNC110
+            await asyncio.sleep(0.25)
+        return not self._server.refuses_connections
 
     async def _delay(self, extra_s: float = 0) -> None:
         await asyncio.sleep(self._server.rng.uniform(0.02, 0.25) + extra_s)
