@@ -83,9 +83,37 @@ SERVICE_DOWN: Final = Condition(
     confirm="`quorumdog status --verbose` shows the state of each service.",
     cause="service {service} is {state} on {node}{step:?}",
     remedy="wait, or see quorumdog's log on {node}",
-    explains=(Code.SERVICE_UNREACHABLE,),
+    explains=(Code.SERVICE_UNREACHABLE, Code.SERVICE_NOT_SERVING),
 )
 SERVICE_DOWN_WITHOUT_OUTAGE: Final = SERVICE_DOWN.variant(severity=Severity.PROBLEM)
+
+SERVICE_NOT_SERVING: Final = Condition(
+    Code.SERVICE_NOT_SERVING,
+    Severity.OUTAGE,
+    Impact.NONE,
+    blocks_switchover=False,
+    meaning="The primary of Redis or MariaDB is down, hangs, or refuses writes or new clients "
+    "(docs/services.md#when-redis-or-mariadb-does-not-serve).",
+    confirm="Connect to the server on that node, and try a write.",
+    cause=OWN_MESSAGE,
+    remedy="see the server's log on {node}",
+    explains=(Code.SERVICE_UNREACHABLE,),
+    traits=Trait.OWN_REMEDY,
+)
+
+SERVICE_UNFIT: Final = Condition(
+    Code.SERVICE_UNFIT,
+    Severity.PROBLEM,
+    Impact.LEAD,
+    blocks_switchover=True,
+    meaning="A replica of Redis or MariaDB hangs, or cannot write to its disk. It is promoted only "
+    "if no other server can be.",
+    confirm="Run `df` and `dmesg` on that node, and look for the server in `ps`.",
+    cause=OWN_MESSAGE,
+    remedy="see the server's log on {node}",
+    explains=(Code.INELIGIBLE, Code.LAST_RESORT),
+    traits=Trait.OWN_REMEDY,
+)
 
 SERVICE_FAILED: Final = Condition(
     Code.SERVICE_FAILED,

@@ -25,6 +25,8 @@ from watchdog.timing.instant import MS, Instant
 
 ALARMS: Final = (
     AlarmName.SERVICE_FAILED,
+    AlarmName.SERVICE_NOT_SERVING,
+    AlarmName.SERVICE_UNFIT,
     AlarmName.SERVICE_REPLICATION,
     AlarmName.SERVICE_SETTINGS,
     AlarmName.SERVICE_STRAY,

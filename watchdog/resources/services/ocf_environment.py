@@ -134,7 +134,8 @@ class OcfEnvironment:
             elif service.plan.has_stamp:
                 stamps = StampKeeper(service, *shared, ConfiguredFiles(service.plan.stamp_dir))
                 self._stamps[name] = stamps, self._tasks.create_task(stamps.run())
-        for watch, _ in self._watches.values():
+        for name, (watch, _) in self._watches.items():
+            watch.health.step(self._workers[name].pid)
             watch.step()
         while self._planner.catch_up.warnings:
             name, why = self._planner.catch_up.warnings.pop(0)

@@ -30,6 +30,8 @@ class RunnerPhaseLog:
         if epoch == planner.election.epoch:
             return
         for service in planner.needed:
+            if service.is_complete and service.vitals.began_ms:
+                self._since_ms[service.plan.name] = service.vitals.began_ms
             if (name := service.plan.name) in self._since_ms and not planner.is_disabled(service):
                 for_ms = now_ms - self._since_ms[name]
                 self._log.info("service_was_down", subject=planner.me, service=name, for_ms=for_ms)
@@ -42,7 +44,7 @@ class RunnerPhaseLog:
         if new.is_complete:
             self._since_ms.pop(name, None)
         elif old.is_complete and planner.election.epoch and not planner.is_disabled(new):
-            self._since_ms[name] = planner.now
+            self._since_ms[name] = old.vitals.began_ms or planner.now
 
     def _on_promotion(self, old: PromotionState, new: PromotionState) -> None:
         for name, kept in new.recorders.items():

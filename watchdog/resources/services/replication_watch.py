@@ -20,11 +20,13 @@ from lifecheck.probes import outcomes
 from watchdog.log.writer import LogWriter
 from watchdog.resources.services import stamp_file
 from watchdog.resources.services.fallback_watch import FallbackWatch
+from watchdog.resources.services.health_watch import HealthWatch
 from watchdog.resources.services.mariadb import MariadbServer
 from watchdog.resources.services.redis import RedisServer
 from watchdog.resources.services.redis_log import NotTrimmedError
 from watchdog.resources.services.rules import durability, events
 from watchdog.resources.services.rules.choice import PromotionChoice
+from watchdog.resources.services.rules.health import Health, health_of
 from watchdog.resources.services.rules.payload import DataRank, cut
 from watchdog.resources.services.rules.planner import ServicePlanner
 from watchdog.resources.services.rules.state import (
@@ -52,6 +54,7 @@ URGENT_PERIOD_MS: Final = 50
 `URGENT_MS` of a failover."""
 URGENT_MS: Final = 10_000
 TIMEOUT_S: Final = 10
+NO_ANSWER: Final = f"no answer within {TIMEOUT_S} s"
 WHY_SIZE_MAX: Final = 100
 SETTINGS_PERIOD_MS: Final = 10_000
 LAST_SAMPLE_S: Final = 1
@@ -95,7 +98,9 @@ class ReplicationWatch:
         self._settings_ms = 0
         self._stamps = StampKeeper(service, planner, log, wake, owner, self)
         self._checksum = ""
-        self._is_volatile = plan.is_redis
+        self.health = HealthWatch(service, planner, log, wake, self._server.health)
+        self._busy_after_ms = 0
+        """How long a script runs before Redis replies BUSY; 0 if unknown."""
         self._lock = asyncio.Lock()
         self._due = asyncio.Event()
         self._meter = LagMeter()
@@ -108,6 +113,7 @@ class ReplicationWatch:
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._stamps.run())  # a slow disk must not delay the samples
             tasks.create_task(self._keep_checksum())
+            tasks.create_task(self.health.run())
             if self._fallback:
                 tasks.create_task(self._fallback.run())
             await self._keep_polling()
@@ -148,6 +154,7 @@ class ReplicationWatch:
         server = self._server
         self._apply(events.ServerIdentified(await self._ask(server.has_position)))
         path = await self._ask(server.stamp_path)
+        self.health.directory = path.parent
         if isinstance(server, RedisServer):
             self._stamps.index = path.parent / await self._ask(server.index_name)
         return path
@@ -158,11 +165,17 @@ class ReplicationWatch:
         self._settings_ms = clock.now_ms() + SETTINGS_PERIOD_MS
         with suppress(OSError):  # the last findings stay, and a silent server has its own alarm
             values = await self._ask(self._server.settings)
+            limit = values.get(durability.BUSY_AFTER, "")
+            self._busy_after_ms = int(limit) if limit.isdecimal() else 0
             self._apply(events.SettingsRead(durability.unsafe_settings(self._service.plan, values)))
 
     async def _ask(self, question: Callable[[], Awaitable[T]]) -> T:
         async with self._lock, asyncio.timeout(TIMEOUT_S):
             return await question()
+
+    async def _ask_health(self) -> None:
+        async with self._lock:
+            await self.health.ask(TIMEOUT_S)
 
     async def _keep_polling(self) -> None:
         try:
@@ -196,7 +209,7 @@ class ReplicationWatch:
             self._apply(ServerReading())
         elif not self._service.is_changing:
             leader = self._service.followed
-            await self._sample()
+            await self._sample(with_health=self.health.is_due)
             self._check_link(leader if leader == self._service.followed else "")
             if self._must_apply:
                 self._apply(events.Signal.MONITOR_DUE)
@@ -222,7 +235,7 @@ class ReplicationWatch:
         fallback = self._fallback if job.verb == "promote" else None
         if fallback and (why := await fallback.prepare_promotion()):
             return "failed", why
-        state, why = await run()
+        state, why = await self.health.execute(job, run, self._ask_health)
         await self._stamps.after(state)
         if (self._service.state, state) == ("promoted", "failed"):
             if await self._is_silent() and self._has_other_copy:
@@ -300,7 +313,7 @@ class ReplicationWatch:
         """True unless the primary's memory is the only copy of its data."""
         instances = self._choice.instances if self._choice else {}
         has_copy = any(x.rank.is_live and x.row.state == "running" for x in instances.values())
-        return has_copy or not self._is_volatile
+        return has_copy or self.health.is_logged
 
     async def admit_replica(self, node: str) -> None:
         """Make sure that the replica which starts on `node` can connect to a local MariaDB."""
@@ -367,14 +380,17 @@ class ReplicationWatch:
         amount = self._service.plan.lag_text(count)
         return f"the promotion lost at least {amount} that the old primary wrote" if count else ""
 
-    async def _sample(self, action: Callable[[], Awaitable[None]] | None = None) -> None:
+    async def _sample(
+        self, action: Callable[[], Awaitable[None]] | None = None, *, with_health: bool = False
+    ) -> None:
         """Run `action`, block or unblock the writes as the planner wants, and read the position."""
         server = self._server
         if not self._service.is_measured:
             self._apply(ServerReading())
             return
         async with self._lock:
-            now, choice = clock.now_ms(), self._choice
+            is_silent = with_health and await self.health.ask(TIMEOUT_S) is Health.SILENT
+            now, choice, script_ms, flushed = clock.now_ms(), self._choice, None, None
             source = choice.source_position if choice and choice.promoted else {}
             is_final = not (choice and choice.promoted)
             # Only `reject_writes` may end the block once the demotion has been decided.
@@ -384,14 +400,18 @@ class ReplicationWatch:
                 and (self._may_be_blocked or self._service.status == "promoted")
             )
             try:
-                async with asyncio.timeout(TIMEOUT_S):
-                    await self._act(action, blocks=blocks)
-                    sample = self._meter.measure(await server.sample(), source, now)
+                sample = ReplicationSample(why=NO_ANSWER)
+                if not is_silent:
+                    async with asyncio.timeout(TIMEOUT_S):
+                        await self._act(action, blocks=blocks)
+                        sample = self._meter.measure(await server.sample(), source, now)
             except OSError as error:  # includes TimeoutError
-                sample = ReplicationSample(why=str(error) or f"no answer within {TIMEOUT_S} s")
-            self._is_volatile = sample.is_volatile if sample.is_known else self._is_volatile
+                sample = ReplicationSample(why=str(error) or NO_ANSWER)
+                if self._busy_after_ms and health_of(error) is Health.BUSY:
+                    script_ms = clock.now_ms() - self._busy_after_ms
             if sample.is_known:
                 sample = self._with_divergence(source, sample)
+                flushed = self.health.flushed(sample.received)
             sample = sample._replace(why=sample.why or self._missing_data(sample))
             why = sample.why and cut(outcomes.clean(sample.why), WHY_SIZE_MAX)
             sample = sample._replace(is_final=is_final, why=why, checksum=self._checksum)
@@ -403,7 +423,8 @@ class ReplicationWatch:
             is_broken |= sample.is_detached and bool(self._service.followed)
             broken_ms = (self._service.reading.broken_ms or now) if is_broken else None
             is_blocked = blocks and sample.is_known
-            self._apply(ServerReading(sample, now, broken_ms, is_blocked, server.acknowledged))
+            reading = ServerReading(sample, now, broken_ms, is_blocked, server.acknowledged)
+            self._apply(reading._replace(flushed=flushed, script_ms=script_ms))
 
     def _with_divergence(self, source: Position, own: ReplicationSample) -> ReplicationSample:
         """Add to `own` whether and how this replica has left the history of its primary."""

@@ -6,7 +6,8 @@ from typing import Final, NamedTuple
 
 from watchdog.plan.services import ServicePlan
 
-REDIS_SETTINGS: Final = ("appendonly", "appendfsync", "no-appendfsync-on-rewrite")
+BUSY_AFTER: Final = "lua-time-limit"
+REDIS_SETTINGS: Final = (BUSY_AFTER, "appendonly", "appendfsync", "no-appendfsync-on-rewrite")
 MARIADB_SETTINGS: Final = (
     "read_only",
     "version",

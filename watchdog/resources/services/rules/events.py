@@ -7,6 +7,7 @@ from typing import NamedTuple
 from watchdog.observation import Unknown
 from watchdog.plan.services import ServicePlan
 from watchdog.resources.services.rules.durability import UnsafeSetting
+from watchdog.resources.services.rules.health import Vitals
 from watchdog.resources.services.rules.state import (
     AgentJob,
     AgentVerdict,
@@ -28,6 +29,7 @@ class Signal(Enum):
     ADOPTION_ENDED = auto()
     RESTART_ORDERED = auto()
     RESET_ORDERED = auto()
+    RETRY_NEEDED = auto()
     FAILURE_RESTORED = auto()
     """The state file remembers a failure from before this process started."""
     PROVED_RELIABLE = auto()
@@ -82,6 +84,7 @@ class StopLimited(NamedTuple):
 
 Observation = (
     ServerReading
+    | Vitals
     | DataStamp
     | Unknown
     | AgentVerdict

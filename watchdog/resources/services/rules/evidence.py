@@ -146,7 +146,7 @@ class ReceiptTimes(NamedTuple):
 
     A position counts only for the time of its reading, because a primary that does not answer may
     still serve its clients. A replica that has the last one stays current only while the primary's
-    process writes nothing, as in a freeze.
+    process writes nothing, as in a freeze, or while one script occupies Redis.
 
     Unlike `LagLimit`, this also counts the time in which this process did not run.
     """
@@ -156,22 +156,28 @@ class ReceiptTimes(NamedTuple):
     """The primary's process has written nothing since its position was last current."""
     marks: tuple[tuple[int, Position], ...] = ()
     received: Mapping[str, Position] = {}
+    unchanged_ms: int = 0
+    """A script that began by this time has found the primary at its last position."""
 
     def after(
         self, primary: ServiceState, replicas: Mapping[str, ReplicationSample], now: int
     ) -> "ReceiptTimes":
-        marks = self.marks
-        if (own := primary.replication).is_known:
+        marks, reading, unchanged_ms = self.marks, primary.reading, self.unchanged_ms
+        if (own := reading.sent).is_known:
+            unchanged_ms = reading.sampled_ms + 2 * FRESH_MS
             earlier = (x for x in marks if now - x[0] < LAG_MAX_MS and x[1] != own.received)
             marks = (*earlier, (min(now, primary.reading.sampled_ms + FRESH_MS), own.received))
         if not marks:
             return self
         read_ms, last = marks[-1]
         is_quiet = primary.wrote_ms is not None and primary.wrote_ms <= read_ms + FRESH_MS
+        if reading.script_ms is not None and reading.script_ms <= unchanged_ms:
+            unchanged_ms = reading.sampled_ms
+            is_quiet |= now <= unchanged_ms + 2 * FRESH_MS
         current = (*marks, (now, last)) if is_quiet else marks
         reached_ms, received = {**self.reached_ms}, _received(self.received, replicas)
         for node, position in received.items():
             for at_ms, mark in current:
                 if at_ms > reached_ms.get(node, 0) and not missing(mark, position):
                     reached_ms[node] = at_ms
-        return ReceiptTimes(reached_ms, is_quiet, marks, received)
+        return ReceiptTimes(reached_ms, is_quiet, marks, received, unchanged_ms)

@@ -3,7 +3,11 @@
 The clients classify error codes and status fields. The values are sent to peers, so they are fixed.
 """
 
-from enum import Enum
+from enum import Enum, auto
+from typing import Final, NamedTuple
+
+CONFIRM_MS: Final = 2_000
+"""How long a symptom must last before it is reported, or causes a handover."""
 
 
 class Health(Enum):
@@ -27,6 +31,8 @@ class Health(Enum):
 
     SILENT = "silent"
     """A question is unanswered."""
+    DISK_HUNG = "disk_hung"
+    """A test write beside its data does not complete."""
     NOT_LISTENING = "not_listening"
     """Nothing accepts connections at its socket. That does not prove that its process has ended."""
 
@@ -34,6 +40,55 @@ class Health(Enum):
     def is_busy(self) -> bool:
         """True if the server has turned a client away, which proves that it is alive."""
         return self in (Health.BUSY, Health.LOADING, Health.TOO_MANY_CLIENTS)
+
+    @property
+    def is_hung(self) -> bool:
+        return self in (Health.SILENT, Health.DISK_HUNG)
+
+    @property
+    def is_symptom(self) -> bool:
+        """True if a client of a primary in this state cannot write."""
+        return self not in (Health.UNKNOWN, Health.SERVING, Health.NOT_LISTENING)
+
+    @property
+    def is_unfit(self) -> bool:
+        """True if another server with the same data and the same clients would do better."""
+        return self.is_hung or self is Health.CANNOT_PERSIST
+
+
+class Verdict(Enum):
+    """What becomes of a server; see `judgement`. All but the last two are reasons to keep it."""
+
+    NO_SYMPTOM = auto()
+    PAUSED = auto()
+    MOVE_IS_FUTILE = auto()
+    AGENT_DECIDES = auto()
+    NO_SUCCESSOR = auto()
+    OVERLOADED = auto()
+    SHARED_STALL = auto()
+    ONLY_COPY = auto()
+    COUNTING = auto()
+    KILL = auto()
+
+
+class Vitals(NamedTuple):
+    health: Health = Health.UNKNOWN
+    verdict: Verdict = Verdict.NO_SYMPTOM
+    began_ms: int = 0
+    """Since when the server has had symptoms."""
+    lasted_ms: int = 0
+    """For how long this process has seen them, without its own stalls."""
+    counted_ms: int = 0
+    """For how long there has been no reason to keep the server."""
+    judged_ms: int = 0
+
+    @property
+    def is_confirmed(self) -> bool:
+        return self.lasted_ms >= CONFIRM_MS
+
+    @property
+    def is_unfit(self) -> bool:
+        return self.is_confirmed and self.health.is_unfit
 
 
 class NotServingError(OSError):

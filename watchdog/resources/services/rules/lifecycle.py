@@ -7,6 +7,7 @@ from typing import Final, assert_never
 from watchdog.observation import Unknown
 from watchdog.resources.services.rules import events, phases, transitions
 from watchdog.resources.services.rules.events import Signal
+from watchdog.resources.services.rules.health import Vitals
 from watchdog.resources.services.rules.state import (
     RETRY_MS,
     AgentJob,
@@ -27,9 +28,8 @@ DOUBLINGS_MAX: Final = 6
 STRAY_PROBE_MS: Final = (5_000, 30_000)
 """The shortest and the longest interval for checking that nobody has started a stopped service.
 Within these limits, the interval is three times that of the service's monitor."""
-UNREAD_MS: Final = 3_000
-"""A primary that writes for this long without answering is monitored at once. If it only sends
-errors, like a Redis that is stuck in a script, it then fails while its replicas still count."""
+URGENT_PAUSE_MS: Final = (5_000, 30_000)
+"""The first and the longest delay of `Failures.urgent_retry_ms`."""
 PERMITTED: Final[dict[Verb, type | UnionType]] = {
     "start": phases.Starting,
     "promote": phases.Promoting,
@@ -97,6 +97,8 @@ def _with_observation(state: ServiceState, event: events.Observation) -> Service
             return state._replace(peer_disks=event)
         case ServerReading():
             return state._replace(reading=event)
+        case Vitals():
+            return state._replace(vitals=event)
         case DataStamp() | Unknown():
             return state._replace(stamp=event)
         case events.Explained(why):
@@ -141,6 +143,8 @@ def _with_signal(state: ServiceState, signal: Signal) -> ServiceState:
             if isinstance(phase, phases.Running | phases.StopFailed):
                 state = state._replace(phase=replace(phase, repeat_ms=0))
             return state._replace(failures=Failures(), why=state.why if is_stuck else "")
+        case Signal.RETRY_NEEDED:
+            return state._replace(failures=state.failures._replace(retry_ms=0))
         case Signal.FAILURE_RESTORED | Signal.PROVED_RELIABLE:
             failures = state.failures._replace(is_remembered=signal is Signal.FAILURE_RESTORED)
             return state._replace(failures=failures)
@@ -264,6 +268,7 @@ def _banned(state: ServiceState, now: int, pause_ms: int) -> ServiceState:
         banned_until_ms=now + (state.plan.failed_for_ms << doublings),
         retry_ms=now + (pause_ms << doublings),
         is_remembered=True,
+        urgent_retry_ms=now + min(URGENT_PAUSE_MS[0] << doublings, URGENT_PAUSE_MS[1]),
     )
     return state._replace(failures=failures)
 
@@ -273,12 +278,4 @@ def _with_output(state: ServiceState, size: int | None, now: int) -> ServiceStat
     if size != state.bytes_written:
         is_known = size is not None and state.bytes_written is not None
         state = state._replace(bytes_written=size, wrote_ms=now if is_known else None)
-    if not isinstance(phase := state.phase, phases.Promoted):
-        return state
-    if state.replication.is_known:
-        return state._replace(phase=phases.Promoted())
-    if phase.unread_ms is None:
-        return state._replace(phase=phases.Promoted(now)) if state.wrote_ms == now else state
-    if now - phase.unread_ms >= UNREAD_MS:
-        return _with_signal(state._replace(phase=phases.Promoted()), Signal.MONITOR_DUE)
     return state

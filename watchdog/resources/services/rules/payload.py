@@ -247,6 +247,8 @@ class ServicesPayload(NamedTuple):
     """With `fence`: the sender's `StrayRecords`. Not sent up to 0.5.0."""
     unstopped: tuple[tuple[str, str], ...] = ()
     """Without `fence`: each (service, node) whose stop the sender awaits. Not sent up to 0.5.0."""
+    health: Mapping[str, str] = {}
+    """The `Health` of each server that has a symptom. Not sent up to 0.5.0."""
     fallbacks: Mapping[str, bool] = {}
     """For each service with `synchronous_fallback`: whether the sender, as its primary, has
     outdated the replica. Not sent up to 0.5.0."""
@@ -302,6 +304,8 @@ class ServicesPayload(NamedTuple):
             del fields["unstopped"]
         if not self.fallbacks:
             del fields["fallbacks"]
+        if not self.health:
+            del fields["health"]
         return _encode(fields)
 
 
@@ -459,6 +463,7 @@ def read(text: str) -> ServicesPayload | None:
             strays=_serials(found["strays"]) if "strays" in found else None,
             unstopped=tuple(map(_stop, found.get("unstopped", ()))),
             failed={name: _typed(("",), [x])[0] for name, x in found.get("failed", {}).items()},
+            health={name: _typed(("",), [x])[0] for name, x in found.get("health", {}).items()},
             ranks={name: _rank(row) for name, row in found.get("ranks", {}).items()},
             fallbacks={name: x is True for name, x in found.get("fallbacks", {}).items()},
             active=_names(found.get("active")),

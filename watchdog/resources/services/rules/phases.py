@@ -52,8 +52,6 @@ class Promoted:
     """Monitors the primary."""
 
     status = state = "promoted"
-    unread_ms: int | None = None
-    """Since when the server has been writing without reporting its position."""
 
 
 @dataclass(frozen=True)

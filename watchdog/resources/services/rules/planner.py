@@ -17,7 +17,14 @@ from types import MappingProxyType
 from typing import Final
 
 from watchdog.plan.services import ServicePlan
-from watchdog.resources.services.rules import exclusion, lifecycle, phases, promotion, reloading
+from watchdog.resources.services.rules import (
+    exclusion,
+    lifecycle,
+    phases,
+    promotion,
+    reloading,
+    succession,
+)
 from watchdog.resources.services.rules.blockers import Blocker, Cause, quoted
 from watchdog.resources.services.rules.catch_up import CatchUp
 from watchdog.resources.services.rules.events import Event, ProbeRequested, Signal
@@ -310,6 +317,8 @@ class ServicePlanner:
             promotion.Observed(self.services, names, self.election, self.now, silent)
         )
         for name, choice in self.promotion.choices.items():
+            if succession.must_retry(choice.service, self.promotion, self.election, self.now):
+                self.apply(name, Signal.RETRY_NEEDED)
             if choice.data.has_new_source:
                 self.apply(name, Signal.SOURCE_LOST)
             if choice.is_held and self.services[name].state == "promoted":
@@ -383,6 +392,22 @@ class ServicePlanner:
         return next((service for service in found if not self.is_disabled(service)), None)
 
     @property
+    def unfit(self) -> ServiceState | None:
+        """The first Redis or MariaDB that hangs here, or cannot write to its disk."""
+        return next((x for x in self.services.values() if x.vitals.is_unfit), None)
+
+    @property
+    def successors(self) -> list[str]:
+        return succession.successors(self.promotion, self.election, has_database=self._has_database)
+
+    @property
+    def _cannot_serve(self) -> str:
+        if self.unfit:
+            return succession.unfitness(self.unfit, self.promotion, self.successors)
+        is_down = self.banned and succession.is_awaiting_retry(self.banned, self.now)
+        return self._failure if is_down and self.successors else ""
+
+    @property
     def failed(self) -> dict[str, str]:
         """The services with a remembered failure on this node, with their `plan.identity`."""
         return {
@@ -412,6 +437,8 @@ class ServicePlanner:
         has_served = self.started == election.epoch or self.promotion.has_promoted(election.epoch)
         if self.promotion.ineligible and not self._has_database and not (is_pinned and has_served):
             return Reason(ReasonCode.SERVICE_DATA, f"service {self.promotion.ineligible.text}")
+        if not (is_pinned or self._has_database) and (text := self._cannot_serve):
+            return Reason(ReasonCode.SERVICE_FAILED, text)
         if is_pinned or not (self._failure or self.fencing.banned):
             return None
         # Standbys are never eligible while this node is the one chosen for promotion.
@@ -439,7 +466,7 @@ class ServicePlanner:
         which nodes are eligible.
         """
         objection = f"service {x.text}" if (x := self.promotion.objection) else ""
-        return (self._failure or objection) if self._has_database else ""
+        return (self._failure or self._cannot_serve or objection) if self._has_database else ""
 
     @property
     def _failure(self) -> str:

@@ -323,7 +323,7 @@ def _as_primary(data: LocalData, facts: DataFacts) -> tuple[DataRank, Role]:
         last = last._replace(replicas=frozenset(), within_reach=frozenset())
     own = Instance(ServiceRow(), rank)
     samples = {name: peer.sample for name, peer in peers.items() if peer.sample}
-    limit = last.limit.after(service.replication, samples, min(now - data.now, STALL_MS))
+    limit = last.limit.after(service.reading.sent, samples, min(now - data.now, STALL_MS))
     running = frozenset(name for name, peer in peers.items() if peer.row.state == "running")
     within_reach = running - limit.lagging - data.unconnected
     replicas = frozenset(name for name in within_reach if peers[name].follows(own))

@@ -20,6 +20,7 @@ from watchdog.plan.services import MonitorPlan, ServicePlan
 from watchdog.resources.services.rules import phases
 from watchdog.resources.services.rules.blockers import Blocker
 from watchdog.resources.services.rules.durability import UnsafeSetting
+from watchdog.resources.services.rules.health import Vitals
 
 # --- replication positions of Redis and MariaDB
 
@@ -249,6 +250,8 @@ class Failures(NamedTuple):
     """The service was banned here, and has not run reliably on any node since."""
     stray_ms: int | None = None
     """When the service was found active here although quorumdog had not started it."""
+    urgent_retry_ms: int = 0
+    """Replaces `retry_ms` while the clients of a Redis or MariaDB cannot write without it."""
 
 
 class ServerReading(NamedTuple):
@@ -260,6 +263,16 @@ class ServerReading(NamedTuple):
     """The server's writes were blocked for a handover."""
     acknowledged: Mapping[str, Position] = {}
     """The positions of the replicas according to this server, by address."""
+    flushed: Position | None = None
+    """While the disk of a MariaDB primary fails: its previous position. The last one can include
+    commits that wait for that disk, which neither a client nor a replica has seen."""
+    script_ms: int | None = None
+    """One script has kept Redis from serving, at least from this time until `sampled_ms`."""
+
+    @property
+    def sent(self) -> ReplicationSample:
+        """The sample of a primary, with the position that its replicas can reach."""
+        return self.sample if self.flushed is None else self.sample._replace(received=self.flushed)
 
 
 class AgentVerdict(NamedTuple):
@@ -315,6 +328,7 @@ class ServiceState(NamedTuple):
     outside: OutsideRestart = OutsideRestart()
     agent: AgentVerdict = AgentVerdict()
     reading: ServerReading = ServerReading()
+    vitals: Vitals = Vitals()
     peer_disks: PeerDisks = PeerDisks.UNKNOWN
     lacks_position: bool = False
     """The server has turned out to be Oracle's MySQL."""

@@ -6,7 +6,8 @@ from typing import Any, Final
 from watchdog.child.resource_api import ClusterView, HandoverProgress, ResourceReport
 from watchdog.conditions.alarms import AlarmName
 from watchdog.plan.services import ServicePlan
-from watchdog.resources.services.rules import drbd, durability, recorder
+from watchdog.resources.services.rules import drbd, durability, health_report, recorder
+from watchdog.resources.services.rules.health import CONFIRM_MS
 from watchdog.resources.services.rules.payload import (
     OMITTED,
     WHY_SIZE_MAX,
@@ -61,7 +62,7 @@ def payload_of(planner: ServicePlanner, boot_ms: int) -> ServicesPayload:
         orders_of(planner.commands.known.values()),
         dict(planner.fencing.holders),
         planner.fencing.stored,
-        bool(planner.banned or planner.fencing.banned),
+        bool(planner.banned or planner.fencing.banned or planner.unfit),
         cut(planner.waiting, WAITING_SIZE_MAX),
         planner.machine,
         planner.is_stuck,
@@ -73,6 +74,11 @@ def payload_of(planner: ServicePlanner, boot_ms: int) -> ServicesPayload:
         strays=planner.fencing.stray_serials,
         unstopped=planner.unstopped.shared,
         replication={n: x.replication for n, x in planner.services.items() if x.is_measured},
+        health={
+            name: x.vitals.health.value
+            for name, x in planner.services.items()
+            if x.vitals.health.is_symptom
+        },
         is_catching_up=planner.catch_up.is_active,
         records={name: x.copy for name, x in planner.promotion.recorders.items()},
         fallbacks={
@@ -167,6 +173,7 @@ def alarms_of(planner: ServicePlanner) -> dict[str, str]:
                 f"{name} has failed here (fail count {service.failures.total}): {service.why}"
                 f"{RESET_REMEDY}{name}"
             )
+        found |= _health_alarm(planner, service)
         grace_ms = STOPPED_MS if service.replication.is_known else BROKEN_MS
         if (
             service.reading.broken_ms is not None
@@ -206,6 +213,27 @@ def alarms_of(planner: ServicePlanner) -> dict[str, str]:
                 f"make sure that nothing else starts it, not even at boot"
             )
     return found
+
+
+def _health_alarm(planner: ServicePlanner, service: ServiceState) -> dict[str, str]:
+    """A witness has no list of services, so it learns of an outage only from an alarm."""
+    name, election = service.plan.name, planner.election
+    if health_report.is_reported(service):
+        is_primary = service.state == "promoted"
+        alarm = AlarmName.SERVICE_NOT_SERVING if is_primary else AlarmName.SERVICE_UNFIT
+        return {alarm: health_report.alarm_text(service)}
+    choice = planner.promotion.choices.get(name)
+    is_vacant = choice and not choice.promoted and choice.age_ms >= CONFIRM_MS
+    is_planned = service.is_up and election.is_leaving
+    if (
+        service.plan.lag_unit
+        and is_vacant
+        and 0 < election.epoch == planner.started
+        and not is_planned
+    ):
+        text = f"clients cannot write to {name} here: it is not promoted; run `quorumdog service`"
+        return {AlarmName.SERVICE_NOT_SERVING: text}
+    return {}
 
 
 def containment_alarm(reasons: Mapping[str, str], *, has_fencing: bool) -> dict[str, str]:

@@ -7,7 +7,7 @@ import pytest
 from tests.unit.watchdog.resources.services.rules.cluster import NAMES, Cluster, service
 from watchdog.observation import Unknown
 from watchdog.plan.services import CATCH_UP_MS
-from watchdog.resources.services.rules import events, payload, phases
+from watchdog.resources.services.rules import events, payload
 from watchdog.resources.services.rules.evidence import (
     BEHIND_MS,
     LAG_MAX_MS,
@@ -323,12 +323,18 @@ def test_a_detached_replica_replaces_a_silent_primary_only_if_that_was_frozen(is
     assert cluster.promoted() == promoted
 
 
-@pytest.mark.parametrize(("sample", "monitors"), [(ReplicationSample(), 1), (at(9), 0)])
-def test_a_primary_that_writes_without_answering_is_monitored_early(sample, monitors):
-    plan, calls = service("db"), 0
-    primary = ServiceState(plan, phase=phases.Promoted(), reading=ServerReading(sample))
-    for now in range(1000, 6000, 1000):
-        primary = primary._replace(due_ms={plan.monitors[0]: HOUR_MS})
-        primary = step(primary, events.OutputCounted(now, now))
-        calls += primary.next_monitor[0] <= now
-    assert calls == monitors
+@pytest.mark.parametrize(
+    ("replies", "reached_ms"),
+    [
+        pytest.param((16_000, 17_000, 18_000, 22_000), 22_000, id="one script"),
+        pytest.param((16_000, 17_000, 23_000, 24_000), 17_000, id="a second script"),
+        pytest.param((18_000, 19_000), 11_000, id="it began long after the last position"),
+    ],
+)
+def test_the_last_position_of_redis_stays_current_during_one_script(replies, reached_ms):
+    primary = ServiceState(service("db"), reading=ServerReading(at(9), 10_000))
+    receipts = ReceiptTimes().after(primary, {"b": at(9)}, 11_000)
+    for now in replies:
+        busy = ServerReading(sampled_ms=now, script_ms=now - 5_000)
+        receipts = receipts.after(primary._replace(reading=busy, wrote_ms=now), {"b": at(9)}, now)
+    assert receipts.reached_ms == {"b": reached_ms}

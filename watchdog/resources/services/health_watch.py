@@ -1,0 +1,167 @@
+"""Gathers the findings about a Redis or MariaDB, and acts on `rules/judgement.py`."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+from typing import Final
+
+from watchdog.log.writer import LogWriter
+from watchdog.resources.services import server_probes
+from watchdog.resources.services.rules import events, health_report, judgement
+from watchdog.resources.services.rules.health import Health, Verdict, Vitals, health_of
+from watchdog.resources.services.rules.planner import ServicePlanner
+from watchdog.resources.services.rules.state import AgentJob, Position, ServiceState
+from watchdog.resources.services.worker import Outcome
+from watchdog.system import procfs
+from watchdog.timing import clock
+
+PERIOD_MS: Final = 1_000
+DISK_PERIOD_MS: Final = 2_000
+
+
+class HealthWatch:
+    """Keeps `service.vitals` current. `question` asks the server, and raises OSError."""
+
+    def __init__(
+        self,
+        service: ServiceState,
+        planner: ServicePlanner,
+        log: LogWriter,
+        wake: Callable[[], None],
+        question: Callable[[], Awaitable[Health]],
+    ) -> None:
+        self.directory: Path | None = None
+        """Where the server has its data."""
+        self.is_logged = not service.plan.is_redis
+        self._name, self._planner, self._log, self._wake = service.plan.name, planner, log, wake
+        self._removed = ServiceState(service.plan)
+        self._question = question
+        self._answer, self._answered_ms = Health.UNKNOWN, 0
+        self._asked_ms: int | None = None
+        self._disk_test_ms: int | None = None
+        self._is_disk_unwritable = self._is_working = False
+        self._process: tuple[int, procfs.ProcStat | None] = 0, None
+        self._positions: tuple[Position | None, Position | None] = None, None
+        """The last two different positions of the local primary."""
+        self._advanced_ms = 0
+
+    async def run(self) -> None:
+        """Test the disk. A slow one must not delay the questions."""
+        while True:
+            await asyncio.sleep(min(DISK_PERIOD_MS, judgement.notice_ms(self._service.plan)) / 1000)
+            if (path := self.directory) and self._service.is_up and self.is_logged:
+                self._disk_test_ms = clock.now_ms()
+                found = await asyncio.to_thread(server_probes.is_unwritable, path)
+                self._is_disk_unwritable, self._disk_test_ms = found, None
+
+    @property
+    def is_due(self) -> bool:
+        is_old = clock.now_ms() - self._answered_ms >= PERIOD_MS
+        return self._service.is_measured and (is_old or self._answer is Health.SILENT)
+
+    async def ask(self, timeout_s: float) -> Health:
+        """The caller must hold the connection, or another request's wait would count as silence."""
+        self._asked_ms = clock.now_ms()
+        try:
+            async with asyncio.timeout(timeout_s):
+                answer = await self._question()
+        except OSError as error:
+            answer = health_of(error)
+        finally:
+            self._asked_ms = None
+        if answer is Health.NOT_LISTENING and answer is not self._answer:
+            self._planner.apply(self._name, events.Signal.MONITOR_DUE)  # its pid may be unknown
+        self._answer, self._answered_ms = answer, clock.now_ms()
+        return answer
+
+    def flushed(self, position: Position) -> Position | None:
+        """Note a new reading of the position, and return its `ServerReading.flushed`."""
+        service, now = self._service, clock.now_ms()
+        if service.state != "promoted" or service.plan.is_redis:
+            self._positions = None, None
+        elif position != self._positions[1]:
+            self._positions, self._advanced_ms = (self._positions[1], position), now
+        is_slow = self._findings(now).disk_wait_ms >= PERIOD_MS
+        is_stuck = is_slow or service.vitals.health is Health.CANNOT_PERSIST
+        return self._positions[0] if is_stuck else None
+
+    def step(self, pid: int) -> None:
+        service, planner, now = self._service, self._planner, clock.now_ms()
+        if not (service.is_up and service.is_measured):
+            if service.state != "unknown":
+                self._answer, self._is_disk_unwritable = Health.UNKNOWN, False
+            if service.vitals != Vitals():
+                planner.apply(self._name, Vitals())
+            return
+        if service.replication.is_known:
+            self.is_logged = not service.replication.is_volatile
+        self._read_process(pid, now)
+        found, is_paused = self._findings(now), planner.election.is_paused
+        is_ill = judgement.health_of(service, found).is_symptom
+        others = self._others if is_ill else judgement.Others()
+        vitals = judgement.judged(service, found, others, now, is_paused=is_paused)
+        if vitals != service.vitals:
+            planner.apply(self._name, vitals)
+        if vitals.verdict is Verdict.KILL:
+            why = health_report.symptom(vitals.health)
+            planner.apply(self._name, events.StopLimited(0))
+            planner.apply(self._name, events.Died(why, now))
+            count = self._service.failures.total
+            self._log.warning("service_failed", service=self._name, why=why, fail_count=count)
+            self._wake()
+
+    async def execute(
+        self,
+        job: AgentJob,
+        run: Callable[[], Awaitable[Outcome]],
+        refresh: Callable[[], Awaitable[None]],
+    ) -> Outcome:
+        """Call `run`, but do not let a job fail only because the agent was turned away.
+
+        A job that must establish the role is repeated instead. `refresh` calls `ask`.
+        """
+        began_ms, has_failed = clock.now_ms(), False
+        while (outcome := await run())[0] == "failed" and judgement.may_excuse(self._service, job):
+            try:
+                await asyncio.wait_for(refresh(), PERIOD_MS / 1000)
+                health = judgement.health_of(self._service, self._findings(clock.now_ms()))
+            except TimeoutError:
+                health = Health.SILENT
+            service, took_ms = self._service, clock.now_ms() - began_ms
+            match judgement.after_failure(service, job, health, took_ms, is_repeated=has_failed):
+                case judgement.Failure.COUNTS:
+                    break
+                case judgement.Failure.IGNORED:
+                    return "promoted" if service.state == "promoted" else "running", ""
+                case judgement.Failure.RETRIED:
+                    await asyncio.sleep(PERIOD_MS / 1000 if has_failed else 0)
+            has_failed = True
+        return outcome
+
+    def _findings(self, now: int) -> judgement.Findings:
+        return judgement.Findings(
+            self._answer,
+            now - (self._asked_ms or now),
+            now - max(self._disk_test_ms or now, self._advanced_ms),
+            self._is_disk_unwritable,
+            self._is_working,
+            self.is_logged,
+        )
+
+    def _read_process(self, pid: int, now: int) -> None:
+        read_ms, before = self._process
+        if not (pid and (self._asked_ms or self._answer is Health.SILENT)):
+            self._process, self._is_working = (0, None), False
+        elif now - read_ms >= PERIOD_MS:
+            self._process = now, procfs.stat(pid)
+            self._is_working = server_probes.is_working(before, self._process[1])
+
+    @property
+    def _others(self) -> judgement.Others:
+        planner = self._planner
+        instances = planner.promotion.choices[self._name].instances
+        return judgement.others_of(self._service, instances, planner.election, planner.successors)
+
+    @property
+    def _service(self) -> ServiceState:
+        return self._planner.services.get(self._name, self._removed)

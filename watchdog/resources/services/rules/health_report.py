@@ -1,0 +1,55 @@
+"""Puts the vitals of a Redis or MariaDB into words for an operator."""
+
+from typing import Final
+
+from watchdog.resources.services.rules.health import Health, Verdict
+from watchdog.resources.services.rules.state import ServiceState
+
+TEXTS: Final = {
+    Health.BUSY: ("it is busy with a script", "wait, or end it with `SCRIPT KILL`"),
+    Health.LOADING: ("it is loading its data", "wait until that is done"),
+    Health.TOO_MANY_CLIENTS: (
+        "it refuses new clients, because it has too many",
+        "close idle connections, or raise the server's limit",
+    ),
+    Health.CANNOT_PERSIST: (
+        "it cannot write to its disk",
+        "free space in its data directory, or see the server's log",
+    ),
+    Health.OUT_OF_MEMORY: ("it has reached `maxmemory`", "delete keys, or raise that limit"),
+    Health.AWAITS_REPLICA: (
+        "its writes wait for a replica",
+        "find out with `quorumdog service` why none replicates",
+    ),
+    Health.SILENT: ("it does not answer", "check the state of its process with `ps`"),
+    Health.DISK_HUNG: ("its disk does not complete writes", "check its storage with `dmesg`"),
+}
+"""The symptom and its remedy."""
+OUTLOOKS: Final = {
+    Verdict.PAUSED: "it is kept during the pause",
+    Verdict.MOVE_IS_FUTILE: "a failover would not help",
+    Verdict.AGENT_DECIDES: "it is kept until its agent times out",
+    Verdict.NO_SUCCESSOR: "no replica could take over",
+    Verdict.OVERLOADED: "it is kept for up to 5 minutes while it works",
+    Verdict.SHARED_STALL: "it is kept for up to 5 minutes while its replicas hang too",
+    Verdict.ONLY_COPY: "it is kept, because only its memory has the newest data",
+    Verdict.COUNTING: "it is replaced unless it recovers",
+    Verdict.KILL: "it is being replaced",
+}
+
+
+def symptom(health: Health) -> str:
+    return TEXTS[health][0]
+
+
+def is_reported(service: ServiceState) -> bool:
+    vitals = service.vitals
+    return vitals.is_confirmed if service.state == "promoted" else vitals.is_unfit
+
+
+def alarm_text(service: ServiceState) -> str:
+    name, (cause, remedy) = service.plan.name, TEXTS[service.vitals.health]
+    if service.state != "promoted":
+        return f"{name} could not serve here: {cause}; {remedy}"
+    outlook = OUTLOOKS[service.vitals.verdict]
+    return f"clients cannot write to {name} here: {cause} ({outlook}); {remedy}"

@@ -1,0 +1,35 @@
+"""Examines the disk and the process of a server, without its help."""
+
+import errno
+import os
+from pathlib import Path
+from typing import Final
+
+from watchdog.system import procfs
+
+DISK_ERRORS: Final = (errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EIO)
+WORKING_CPU_MS: Final = 50
+"""More CPU time than an idle server uses in a second."""
+
+
+def is_unwritable(directory: Path) -> bool:
+    """Write and sync a file without a name. This blocks for as long as the disk hangs."""
+    try:
+        space = os.statvfs(directory)
+        if space.f_blocks and not space.f_bavail:  # root could still use the reserved blocks
+            return True
+        with os.fdopen(os.open(directory, os.O_TMPFILE | os.O_WRONLY, 0o600), "wb", 0) as file:
+            file.write(b"\n")
+            os.fdatasync(file.fileno())
+    except OSError as error:
+        return error.errno in DISK_ERRORS
+    return False
+
+
+def is_working(before: procfs.ProcStat | None, after: procfs.ProcStat | None) -> bool:
+    """Compare two readings of a process that are about a second apart."""
+    if before is None or after is None:
+        return False
+    used_ms = (after.cpu_ticks - before.cpu_ticks) * procfs.TICK_MS
+    is_starved = before.state == after.state == "R"
+    return is_starved or used_ms >= WORKING_CPU_MS or (after.state == "D" and used_ms > 0)
