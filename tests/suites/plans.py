@@ -96,7 +96,7 @@ EXTENDED: Final = (
     ),
     *(
         Suite(f"sim-liveness-{workload}", f"make sim HOURS=7 ARGS='--liveness {workload}'")
-        for workload in ("election", "services", "postgresql")
+        for workload in ("election", "services", "postgresql", "replicated")
     ),
     *(Suite(f"nemesis-{name}", f"make nemesis ARGS='{words}'") for name, words in NEMESES.items()),
 )

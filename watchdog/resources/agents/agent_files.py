@@ -121,6 +121,7 @@ TOOLS: Final = (
     "crm_resource",
     "pacemakerd",
     "sql_client",
+    "redis_client",
 )
 OCF_STATE: Final = Path("/run/resource-agents")
 """OCF agents keep their files here, and expect the cluster manager to create it."""

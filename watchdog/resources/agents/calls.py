@@ -209,6 +209,9 @@ def call_for(
             env["OCF_RESKEY_client_binary"] = f"{context.directory}/tools/sql_client"
         if service.target.endswith("/redis") and action == "start":
             env |= SHORT_SLEEP
+        if service.target.endswith("/redis") and action in ("start", "demote", "notify"):
+            env["QUORUMDOG_REDIS_CLIENT"] = service.params.get("client_bin", "redis-cli")
+            env["OCF_RESKEY_client_bin"] = f"{context.directory}/tools/redis_client"
     else:
         env |= service.params
     return AgentCall((service.target, word), env, timeout_ms, leaves_daemons=action != "monitor")

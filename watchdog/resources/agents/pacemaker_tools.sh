@@ -1,6 +1,6 @@
 #!/bin/sh
-# Stands in for the tools of Pacemaker that OCF agents call, and for their MariaDB client; the name
-# of the link says for which.
+# Stands in for the tools of Pacemaker that OCF agents call, and for their database clients; the
+# name of the link says for which.
 # It exchanges files with the service runner; agent_files.py describes them. The limits for names
 # and values are those of services/rules/ocf_exchange.py.
 set -euf
@@ -284,7 +284,30 @@ with_relay_log_repair() {
     return 1
 }
 
+# The agent redis sends SLAVEOF once, and then waits for its effect, although Redis refuses it while
+# it loads data. The action's timeout ends the repetition here. Without a primary, the agent names a
+# host that does not exist, and Redis would freeze whenever DNS is slow to say so.
+redis_client() {
+    case " $* " in *' slaveof '*) ;; *) exec "$QUORUMDOG_REDIS_CLIENT" "$@" ;; esac
+    previous=''
+    for word; do
+        shift
+        case $previous:$word in
+        slaveof:no-such-master) set -- "$@" 127.0.0.1 ;;
+        no-such-master:*) set -- "$@" 0 ;;
+        *) set -- "$@" "$word" ;;
+        esac
+        previous=$word
+    done
+    while :; do
+        reply=$("$QUORUMDOG_REDIS_CLIENT" "$@")
+        case $reply in LOADING*) sleep 1 ;; *) break ;; esac
+    done
+    printf '%s\n' "$reply"
+}
+
 case "$tool $* " in
+redis_client*) redis_client "$@" ;;
 sql_client*) sql_client "$@" ;;
 crm_attribute* | crm_master* | attrd_updater*) attribute "$@" ;;
 "crm_node -n " | "crm_node --name ") echo "$me" ;;
