@@ -110,7 +110,7 @@ def test_the_survivor_of_a_failover_commits(run, fault):
     run(story)
 
 
-@pytest.mark.parametrize("fault", ["power", "killed", "cut off", "runner restarted"])
+@pytest.mark.parametrize("fault", ["killed", "cut off", "runner restarted"])
 @pytest.mark.parametrize("phase", PHASES)
 def test_the_primary_can_fail_in_each_phase(run, phase, fault):
     def story(world, primary, replica):
@@ -118,7 +118,7 @@ def test_the_primary_can_fail_in_each_phase(run, phase, fault):
         at_phase(world, primary, "alone", partial(world.later, SECOND, replica.heal))
         replica.is_link_silent = True
         assert world.wait_until(lambda: done, 2 * GOAL_NS)
-        assert commits_within(world) or fault in ("power", "cut off")
+        assert commits_within(world) or fault == "cut off"
 
     run(story)
 

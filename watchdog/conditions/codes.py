@@ -97,6 +97,7 @@ class Code(StrEnum):
     SENTINEL_LOST = "sentinel_lost"
     SERVICE_DOWN = "service_down"
     SERVICE_FAILED = "service_failed"
+    SERVICE_FALLBACK = "service_fallback"
     SERVICE_NOT_SERVING = "service_not_serving"
     SERVICE_REPLICATION = "service_replication"
     SERVICE_SETTINGS = "service_settings"

@@ -195,6 +195,18 @@ SERVICE_REPLICATION: Final = Condition(
     traits=Trait.OWN_REMEDY,
 )
 
+SERVICE_FALLBACK: Final = Condition(
+    Code.SERVICE_FALLBACK,
+    Severity.PROBLEM,
+    Impact.NONE,
+    blocks_switchover=False,
+    meaning="MariaDB's replica is outdated, so that the primary can commit without it "
+    "(docs/reference/mariadb-fallback.md). That replica cannot take over.",
+    confirm="Look for `event=service_fallback_began` in the log of the coordinator.",
+    cause="the replica of {service} is outdated, and new commits may exist only on {node}",
+    remedy="start or repair the replica, and wait until it has caught up",
+)
+
 SERVICE_SETTINGS: Final = Condition(
     Code.SERVICE_SETTINGS,
     Severity.WARNING,

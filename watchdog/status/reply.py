@@ -148,6 +148,8 @@ class ServiceStatus(TypedDict):
     node: str | None
     stopped: StopRequest | None
     record: ServiceRecordStatus | None
+    fallback: bool | None
+    """Whether the primary has outdated its replica; None without `synchronous_fallback`."""
     probe_ms: float | None
     probe_timeout_ms: float | None
     nodes: dict[str, ServiceInstance]

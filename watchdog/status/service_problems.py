@@ -29,6 +29,8 @@ def problems(body: StatusReply) -> Iterator[Problem]:
             if node not in ignored and _is_broken(service, one)
         ]
         yield from broken
+        if service["fallback"]:
+            yield conditions.SERVICE_FALLBACK.at(leader, service=name)
         failed = [one.node for one in broken if one.node and one.code == Code.SERVICE_FAILED]
         is_nowhere = len(failed) == len(service["nodes"].keys() - ignored) > 1
         if is_nowhere and leader in failed and service["where"] != "everywhere":

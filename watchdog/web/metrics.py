@@ -202,6 +202,7 @@ def _services(status: StatusReply) -> Iterator[Sample]:
         name = (service["name"],)
         yield Sample("service_up", name, services.is_up(service))
         yield Sample("service_stopped_by_operator", name, service["stopped"] is not None)
+        yield Sample("service_fallback", name, service["fallback"])
         yield Sample("service_probe_seconds", name, _scaled(service["probe_ms"], 0.001))
         yield Sample(
             "service_probe_timeout_seconds", name, _scaled(service["probe_timeout_ms"], 0.001)

@@ -152,6 +152,7 @@ _SERVICES: Final = {
         "How far MariaDB on this node is behind its primary.", "service"
     ),
     "service_lag_seconds": _gauge("Age of the oldest write not applied on this node.", "service"),
+    "service_fallback": _gauge("1 while MariaDB's primary has outdated its replica.", "service"),
     "service_starts_total": _counter("Starts of the service on this node.", "service"),
     "service_probe_seconds": _gauge("How long the last monitor took on this node.", "service"),
     "service_probe_timeout_seconds": _gauge("Timeout of the monitor action.", "service"),

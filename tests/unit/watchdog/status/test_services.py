@@ -26,6 +26,8 @@ def with_app(waiting="", place=None, **changes):
     ("status", "found"),
     [
         (with_app(), []),
+        (with_app(fallback=False), []),
+        (with_app(fallback=True), [("service_fallback", "only on alpha")]),
         (
             with_app("fencing beta", state="stopped"),
             [("service_down", "fencing beta")],

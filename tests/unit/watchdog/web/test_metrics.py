@@ -112,7 +112,7 @@ def with_lag(*units):
     body = status()
     (app,) = body["services"]["list"]
     app["nodes"][body["local"]] |= {"lag": 70, "lag_s": 2}
-    body["services"]["list"] = [app | {"lag_unit": unit} for unit in units]
+    body["services"]["list"] = [app | {"lag_unit": unit, "fallback": True} for unit in units]
     return body
 
 

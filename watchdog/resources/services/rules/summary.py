@@ -280,6 +280,7 @@ def status_of(
                 "fail_count": sum(one.fail_count for one in rows.values()),
                 "stopped": stop and {"by": stop.by, "reason": stop.reason, "since_ms": stop.stamp},
                 "record": _record_status(planner, name),
+                "fallback": payloads.get(leader, own).fallbacks.get(name),
                 **local.get(name, {}),
                 "nodes": {
                     node: _row_status(service.plan, one, payloads[node].ranks.get(name), wall_ms)
