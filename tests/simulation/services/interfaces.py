@@ -11,7 +11,13 @@ from tests.simulation.postgresql.event_loop import local_machine
 from tests.simulation.services.builtin import while_alive
 from watchdog.resources import process
 from watchdog.resources.agents import builtin
-from watchdog.resources.services import ocf_environment, redis_config, runner, stamp_file
+from watchdog.resources.services import (
+    ocf_environment,
+    redis_config,
+    runner,
+    server_probes,
+    stamp_file,
+)
 from watchdog.resources.services.mariadb import MariadbServer
 from watchdog.resources.services.redis import RedisServer
 from watchdog.resources.services.rules.health import Health, NotServingError
@@ -134,6 +140,7 @@ REPLACEMENTS: Final[tuple[tuple[Any, str, Any], ...]] = (
         _stub(run=_nothing, refresh=bool, around=lambda *_, **__: nullcontext()),
     ),
     (ocf_environment, "ToolFiles", lambda _: local_machine().attributes),
+    (server_probes, "is_unwritable", lambda _: local_machine().server.is_disk_full),
     (stamp_file, "read", _read_stamp),
     (stamp_file, "write", _write_stamp),
     (stamp_file, "last_modified", _last_modified),

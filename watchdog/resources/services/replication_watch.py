@@ -54,7 +54,7 @@ URGENT_PERIOD_MS: Final = 50
 `URGENT_MS` of a failover."""
 URGENT_MS: Final = 10_000
 TIMEOUT_S: Final = 10
-NO_ANSWER: Final = f"no answer within {TIMEOUT_S} s"
+NO_ANSWER: Final = "no answer in time"
 WHY_SIZE_MAX: Final = 100
 SETTINGS_PERIOD_MS: Final = 10_000
 LAST_SAMPLE_S: Final = 1
@@ -170,7 +170,7 @@ class ReplicationWatch:
             self._apply(events.SettingsRead(durability.unsafe_settings(self._service.plan, values)))
 
     async def _ask(self, question: Callable[[], Awaitable[T]]) -> T:
-        async with self._lock, asyncio.timeout(TIMEOUT_S):
+        async with self._lock, asyncio.timeout(self._timeout_s):
             return await question()
 
     async def _ask_health(self) -> None:
@@ -346,6 +346,12 @@ class ReplicationWatch:
         return self._planner.promotion.choices.get(self._name)
 
     @property
+    def _timeout_s(self) -> float:
+        """The silence of a primary counts only once the request that it has interrupted is over."""
+        is_timed = self._service.status == "promoted" and self._service.plan.hang_timeout_ms
+        return TIMEOUT_S / 2 if is_timed else TIMEOUT_S
+
+    @property
     def _rank(self) -> DataRank:
         return self._choice.rank if self._choice else DataRank()
 
@@ -402,7 +408,7 @@ class ReplicationWatch:
             try:
                 sample = ReplicationSample(why=NO_ANSWER)
                 if not is_silent:
-                    async with asyncio.timeout(TIMEOUT_S):
+                    async with asyncio.timeout(self._timeout_s):
                         await self._act(action, blocks=blocks)
                         sample = self._meter.measure(await server.sample(), source, now)
             except OSError as error:  # includes TimeoutError

@@ -2,12 +2,16 @@
 
 import errno
 import os
+import re
+import signal
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
 from watchdog.system import procfs
 
 DISK_ERRORS: Final = (errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EIO)
+PENDING_SIGNALS: Final = re.compile(rb"^(?:Sig|Shd)Pnd:\s+([0-9a-f]+)$", re.MULTILINE)
 WORKING_CPU_MS: Final = 50
 """More CPU time than an idle server uses in a second."""
 
@@ -33,3 +37,24 @@ def is_working(before: procfs.ProcStat | None, after: procfs.ProcStat | None) ->
     used_ms = (after.cpu_ticks - before.cpu_ticks) * procfs.TICK_MS
     is_starved = before.state == after.state == "R"
     return is_starved or used_ms >= WORKING_CPU_MS or (after.state == "D" and used_ms > 0)
+
+
+def are_dying(cgroups: Iterable[str]) -> bool:
+    """Return True if `cgroups` have threads, and each is exiting or has SIGKILL pending.
+
+    Such a thread may wait for a disk for ever, but it never returns from the kernel.
+    """
+    try:
+        lists = [x.read_text() for path in cgroups for x in Path(path).rglob("cgroup.threads")]
+    except OSError:
+        return False
+    threads = "".join(lists).split()
+    return bool(threads) and all(_is_dying(int(thread)) for thread in threads)
+
+
+def _is_dying(thread: int) -> bool:
+    masks = PENDING_SIGNALS.findall(procfs.read_all(f"/proc/{thread}/status"))
+    if any(int(mask, 16) >> (signal.SIGKILL - 1) & 1 for mask in masks):
+        return True
+    stat = procfs.stat(thread)
+    return stat is not None and bool(stat.flags & procfs.PF_EXITING)

@@ -29,6 +29,7 @@ from watchdog.resources.agents import agent_files
 from watchdog.resources.agents.agent import Agent
 from watchdog.resources.agents.running import wait_for_exit
 from watchdog.resources.agents.systemd import ShownUnit
+from watchdog.resources.services import server_probes
 from watchdog.resources.services.units import UnitDropIns, is_main_process
 from watchdog.system import procfs
 
@@ -360,6 +361,17 @@ class ProcessTracker:
         if any(map(is_populated, self.cgroups())):
             return True
         return bool(self._finder.escaped())
+
+    def is_dying(self) -> bool:
+        """Return True if only a killed Redis or MariaDB is left, which counts as stopped.
+
+        It can answer no client any more, and its last writes go to this node's own disk.
+        """
+        plan = self._plan
+        if self.pid or not plan.hang_timeout_ms or plan.shared_storage:
+            return False
+        is_contained = plan.name not in self._groups.owed() and not self._finder.escaped()
+        return is_contained and server_probes.are_dying(self.cgroups())
 
     def respawned(self) -> bool:
         """Return True if the service itself has replaced its main process since it was watched.

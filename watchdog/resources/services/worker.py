@@ -246,6 +246,10 @@ class ServiceWorker:
         self._call_cgroup, self._is_stopping = "", job.verb == "stop"
         self._is_probing = job.verb == "monitor" and not is_up
         try:
+            if self._is_probing and self.tracker.is_dying():
+                return "stopped", ""
+            if job.verb == "start" and not await _wait_until(lambda: not self.tracker.is_dying()):
+                return "failed", "start: its killed process has not exited yet; check its disk"
             if job.suspicion is not None:
                 return await self._examine(job.suspicion, is_up=is_up)
             if job.verb == "monitor":
@@ -544,6 +548,9 @@ class ServiceWorker:
             service_groups.make(self._call_cgroup)
         if limit_ms is not None:
             await self._end_within(limit_ms, cgroups)
+            if self.tracker.is_dying():  # the agent would wait for it
+                self.tracker.on_stopped()
+                return "stopped", ""
         until_ms = clock.now_ms() + plan.stop_timeout_ms
         stop = await self.agent.stop()
         until_ms = self._settled_ms(until_ms)
