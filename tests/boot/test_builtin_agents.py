@@ -88,11 +88,11 @@ class Cluster:
         def is_ready(machine):
             time.sleep(1)
             status = json.loads(machine.run("quorumdog", "status", "--json", check=False) or "{}")
-            if "problems" not in status:
+            if not status.get("failover"):
                 return False
             nodes = [x for row in services(normalize(status)) for x in row["nodes"].values()]
             codes = {
-                problem["code"] for problem in status["problems"] if problem["severity"] != "note"
+                problem["code"] for problem in status["failover"]["problems"] if problem["blocking"]
             }
             return {"promoted", "running"} <= {x["state"] for x in nodes} and codes <= HARMLESS
 
