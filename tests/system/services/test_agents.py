@@ -70,12 +70,13 @@ print(connection.getresponse().read().decode())
 
 
 @contextmanager
-def machines(tables: str, cluster: str = "") -> Iterator[Managed]:
+def machines(tables: str, cluster: str = "", before_start=lambda lab: None) -> Iterator[Managed]:
     """Run the nodes. No process of a service is left afterwards."""
     nodes = {"gamma": 'role = "witness"'}
     with run_cluster(3, start=False, nodes=nodes, tables=tables, cluster=cluster) as made:
         lab = Managed(made)
         put_script(lab.shared / "fence", FENCE)
+        before_start(lab)
         try:
             for name in made.names:
                 boot(lab, name)

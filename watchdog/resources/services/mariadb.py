@@ -28,6 +28,8 @@ LINK_HINTS: Final = {
     "1593": "check that each server_id is unique",
     "2026": "TLS needs a trusted certificate for its IP address",
 }
+LASTING_LINK_ERRORS: Final = ("1236",)
+"""The primary's binary log does not have the replica's position."""
 LOCK_WAIT_S: Final = 4
 COMMIT_WAIT_S: Final = 2
 RETRY_MS: Final = 5_000
@@ -117,6 +119,8 @@ class MariadbServer:
         """The last transaction of each domain at the last sample, if this server is its author."""
         self.source = ""
         """The host that it replicated from at the last sample; "" unless both threads worked."""
+        self.has_given_up = False
+        """At the last sample, an error that may pass had ended its I/O thread."""
         self._params = plan.params
         self._session = MariadbSession(plan)
         self._obstacle: tuple[Health, str | None] | None = None
@@ -130,6 +134,8 @@ class MariadbServer:
         sample = sample_of(status)
         is_replicating = sample.is_receiving and not (sample.is_detached or sample.is_stopped)
         self.source = status.get("Master_Host", "") if is_replicating else ""
+        may_pass = status.get("Last_IO_Errno", "0") not in ("0", *LASTING_LINK_ERRORS)
+        self.has_given_up = may_pass and sample.is_detached and not sample.is_receiving
         latest, suffix = position_of(status.get("written", "")), f"-{status.get('server_id')}"
         self.own_writes = {key: n for key, n in latest.items() if key.endswith(suffix)}
         if self._limit.raised and not await self.has_waiting_commits():

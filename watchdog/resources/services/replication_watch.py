@@ -472,15 +472,15 @@ class ReplicationWatch:
             await self._server.unblock_writes()
 
     def _check_link(self, leader: str) -> None:
-        """Have the agent reconnect a Redis replica whose link to the primary `leader` stays down.
+        """Have the agent reconnect a replica whose link to the primary `leader` stays down.
 
         The agent's monitor does not check the link. One sample is not enough evidence, because the
         link also drops just before this node learns of a handover.
         """
         service, sample = self._service, self._service.replication
-        is_down = (
-            isinstance(self._server, RedisServer) and sample.is_known and not sample.is_receiving
-        )
+        is_down = sample.is_known and not sample.is_receiving
+        if isinstance(self._server, MariadbServer):  # an OCF agent's monitor fails instead
+            is_down &= service.plan.is_builtin and self._server.has_given_up
         if not (leader and is_down):
             self._link_down = None
         elif self._link_down is None or self._link_down[0] != leader:

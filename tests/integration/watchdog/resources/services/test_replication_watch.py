@@ -216,6 +216,28 @@ def test_the_agent_reconnects_a_mariadb_replica_only_if_that_is_needed(monkeypat
     assert asyncio.run(story()) == (("failed", "the agent ran") if change else ("running", ""))
 
 
+@pytest.mark.parametrize(("error", "followed"), [("1595", ""), ("1236", "beta"), ("0", "beta")])
+def test_a_built_in_mariadb_reconnects_unless_it_has_diverged_or_was_stopped(
+    monkeypatch, error, followed
+):
+    row = {"is_writable": "0", "count": "1", "Last_IO_Errno": error}
+    row |= {"Slave_IO_Running": "No", "Slave_SQL_Running": "Yes"}
+    monkeypatch.setattr(MariadbServer, "_query", lambda *_: asyncio.sleep(0, row))
+    plan = ServicePlan("db", "", "builtin", "mariadb", where="promoted")
+    service = ServiceState(plan, phase=phases.Running("beta"))
+    planner = ServicePlanner("alpha", "::1", [service], ServicesPayload(), has_fence=False)
+
+    async def story():
+        log = LogWriter("alpha", "runner")
+        watch = ReplicationWatch(service, planner, log, lambda: None, "alpha")
+        await watch.poll()
+        await watch.poll()
+        log.close()
+
+    asyncio.run(story())
+    assert planner.services["db"].followed == followed
+
+
 ORACLE = r"""
 while read -r line; do
     case $line in

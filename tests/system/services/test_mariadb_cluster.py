@@ -1,0 +1,71 @@
+"""The built-in agent without systemd, on two servers and a witness."""
+
+import shutil
+import subprocess
+
+import pytest
+
+from tests.system.services.test_agents import MEMBERS, ask, kill, machines, ready, wait_complete
+from tests.system.services.test_replicated_servers import SMALL
+from watchdog.cli.demo.lab import VIP
+
+pytestmark = pytest.mark.mariadb
+SERVICE = """
+[service.db]
+agent = "builtin:mariadb"
+synchronous_fallback = true
+[service.db.params]
+config = "{home}/my.cnf"
+user = "root"
+replication_user = "repl"
+replication_passwd = "sesame"
+"""
+SETTINGS = """
+[mariadbd]
+user = root
+datadir = {data}
+pid_file = /run/db.pid
+server_id = {number}
+log_bin = binlog
+skip_name_resolve
+innodb_log_file_size = 8M
+innodb_buffer_pool_size = 16M
+"""
+ACCOUNTS = b"""FLUSH PRIVILEGES;
+GRANT REPLICATION SLAVE ON *.* TO repl IDENTIFIED BY 'sesame';
+GRANT ALL ON app.* TO app IDENTIFIED BY 'app';
+CREATE DATABASE app;
+"""
+ROWS = "SELECT GROUP_CONCAT(i ORDER BY i) FROM t"
+
+
+def install(lab):
+    first, second = (lab.file(name, "mysql") for name in MEMBERS)
+    for words in ("mariadb-install-db {} --skip-test-db", "mariadbd {} --bootstrap"):
+        command = words.format(f"{SMALL} --datadir={first}").split()
+        subprocess.run(command, input=ACCOUNTS, check=True, capture_output=True)
+    shutil.copytree(first, second)
+    for number, data in enumerate((first, second), 1):
+        data.with_name("my.cnf").write_text(SETTINGS.format(data=data, number=number))
+
+
+def test_mariadb_keeps_its_commits_in_a_switchover_and_a_crash():
+    with machines(SERVICE, before_start=install) as lab:
+
+        def sql(text, node="gamma", host=VIP):
+            client = f"mariadb --no-defaults -h{host} -uapp -papp app -Ne"
+            return ask(lab, node, *client.split(), text)
+
+        first, second = ready(lab)
+        sql("CREATE TABLE t SELECT 1 AS i")
+        wait_complete(lab, first, second)
+        lab.command(first, "switchover", "--wait")
+        sql("INSERT INTO t VALUES (2)")
+        wait_complete(lab, second, first)
+        kill(lab, second, "/run/db.pid")
+        lab.wait(lambda: lab.row(first, "db").get("state") == "promoted")
+        sql("INSERT INTO t VALUES (3)")
+        assert sql(ROWS) == "1,2,3"
+        lab.wait(lambda: sql(ROWS, second, "127.0.0.1") == "1,2,3")
+        assert not any("sesame" in lab.cluster.log(name) for name in MEMBERS)
+        lab.cluster.expect_one_holder()
