@@ -34,7 +34,8 @@ RULE_SETS = {
     ),
     "services": RuleSet(
         "watchdog.resources.services.rules",
-        "choice contact drbd evidence exclusion promotion rank record recorder released survey",
+        "absence admission candidates choice comparison contact decision drbd evidence exclusion "
+        "former_primary promotion rank record recorder released scores survey",
         (f"{UNIT}/resources/services/rules",),
     ),
     "election": RuleSet(

@@ -16,7 +16,7 @@ from tests.simulation.services.mix import MARIADB, MYSQL, OPAQUE, REDIS, SNAPSHO
 from tests.simulation.services.planted import SERVICE_PLANTS
 from tests.simulation.services.scenarios import SCENARIOS, Scenario, boot_in_order, run_scenario
 from watchdog.core.maintenance import PAUSE
-from watchdog.resources.services.rules.choice import PromotionChoice
+from watchdog.resources.services.rules import candidates
 from watchdog.resources.services.rules.planner import ServicePlanner
 from watchdog.status.reasons import Reason, ReasonCode
 from watchdog.timing.instant import MS, SECOND
@@ -224,7 +224,7 @@ def test_redis_fails_over_without_an_append_only_file(name, service_checkpoints)
 
 
 def test_the_record_alone_cannot_choose_among_its_replicas(monkeypatch):
-    monkeypatch.setattr(PromotionChoice, "better_than", lambda *_: "")
+    monkeypatch.setattr(candidates, "better_than", lambda *_: "")
     with pytest.raises(Violation):
         run_scenario(SCENARIOS["replica restarts"], OPAQUE)
 

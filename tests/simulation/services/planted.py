@@ -11,7 +11,7 @@ from tests.simulation.services.checker import (
     REPLACED_DATA,
 )
 from tests.simulation.services.scenarios import FAILS_OVER
-from watchdog.resources.services.rules import choice, rank, record, recorder
+from watchdog.resources.services.rules import comparison, rank, record, recorder
 from watchdog.resources.services.rules.state import FileExtent
 
 
@@ -55,7 +55,7 @@ SERVICE_PLANTS: Final = {
         "servers have different data",
     ): EXISTING_DATA,
     Plant(
-        "positions are not compared", choice, "is_ahead", _returns(False), "one replica lags"
+        "positions are not compared", comparison, "is_ahead", _returns(False), "one replica lags"
     ): BEST_REPLICA,
     Plant(
         "only the last primary matches",

@@ -59,7 +59,7 @@ def unheard_witness(choice: PromotionChoice, election: ElectionState) -> str:
     A vote can overtake the heartbeat that carries the last exclusion. The copies of the servers
     are recent, because they come with the answer to the probe.
     """
-    if not choice.service.plan.excludes_replicas or choice.rank.is_forced:
+    if not choice.service.plan.excludes_replicas:
         return ""
     late = {
         x.name for x in election.peers if x.payload and x.payload.sees not in (None, election.me)

@@ -233,7 +233,7 @@ class ServicePlanner:
         choice = self.promotion.choices.get(name)
         if choice is None:
             return f"{name} is not a promotable service"
-        if choice.promoted and not (choice.promoted == self.me and choice.unapplied):
+        if choice.promoted and not (choice.promoted == self.me and self._promotion_blocker(name)):
             return f"{name} is promoted on {choice.promoted}; use `quorumdog switchover` to move it"
         if choice.is_disabled:
             return f"{name} was stopped by an operator; use `quorumdog service start`"
@@ -446,7 +446,7 @@ class ServicePlanner:
             peer.payload
             for peer in election.peers
             if peer.payload and (peer.is_eligible or (self._has_database and not peer.is_witness))
-            if self.promotion.accepts(peer.name)
+            if not self.promotion.objection(peer.name)
         ]
         if self._failure and not self._has_database:
             wanted = self._wanted
@@ -465,8 +465,11 @@ class ServicePlanner:
         The election treats this only as a preference, because the state of the database decides
         which nodes are eligible.
         """
-        objection = f"service {x.text}" if (x := self.promotion.objection) else ""
-        return (self._failure or self._cannot_serve or objection) if self._has_database else ""
+        if not self._has_database:
+            return ""
+        objection = self.promotion.objection(self.me)
+        outdated = f"service {objection.text}" if objection else ""
+        return self._failure or self._cannot_serve or outdated
 
     @property
     def _failure(self) -> str:
@@ -713,8 +716,6 @@ class ServicePlanner:
         name, is_promotable = service.plan.name, service.plan.where == "promoted"
         if self.promotion.waiting and (is_promotable or not self.election.has_vips):
             return self.promotion.waiting
-        if is_promotable and (why := self.promotion.choices[name].unapplied):
-            return why
         if service.status == ("running" if is_promotable else "stopped"):
             group = [other for other in self._group(service) if other.status == service.status]
             for other in group:
@@ -727,18 +728,18 @@ class ServicePlanner:
             for other in group:
                 job = AgentJob("promote" if is_promotable else "start", self.election.epoch)
                 self.apply(other.plan.name, job)
-        return Blocker(Cause.STARTING, name)
+        return self._promotion_blocker(name) or Blocker(Cause.STARTING, name)
+
+    def _promotion_blocker(self, name: str) -> Blocker | None:
+        decision = self.promotion.decisions.get(name)
+        return decision.why if decision else None
 
     def _start_blocker(self, service: ServiceState, silent: Sequence[str]) -> Blocker | None:
         name = service.plan.name
         if not service.plan.before_vip and not self.election.has_vips:
             return Blocker(Cause.VIPS)
-        if why := self._peer_blocker(service, silent):
+        if why := self._peer_blocker(service, silent) or self._promotion_blocker(name):
             return why
-        if (choice := self.promotion.choices.get(name)) and choice.undecided:
-            return choice.undecided
-        if choice and (witness := exclusion.unheard_witness(choice, self.election)):
-            return Blocker(Cause.PEER_SILENT, name, witness)
         is_confirmed = service.confirmed_probe == service.probe_request
         return None if is_confirmed else Blocker(Cause.PROBING, name)
 

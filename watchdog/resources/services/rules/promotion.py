@@ -1,27 +1,30 @@
-"""Decides on which node the promotable services may be promoted, so that no data is lost.
+"""The state of all promotable services on this node, and the step that advances it.
 
-Every node evaluates all reachable instances by the same rules (docs/internals/services.md, "Choice
-of the promoted instance"). An *objection* keeps a node from promoting. A *preference* only chooses
-among nodes without an objection. A coordinator gives up the lead only to an eligible node without
-an objection, so the lead cannot move in circles. If there is no such node, it waits.
+Each observation renews the facts (`survey`), the records (`recorder`) and then the `decision`.
 """
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Mapping
 from typing import NamedTuple, assert_never
 
-from watchdog.resources.services.rules import last_write, recorder, survey, transitions
+from watchdog.resources.services.rules import (
+    candidates,
+    decision,
+    former_primary,
+    last_write,
+    recorder,
+    survey,
+    transitions,
+)
 from watchdog.resources.services.rules.blockers import Blocker, Cause
 from watchdog.resources.services.rules.choice import (
-    PREFERENCES,
-    SETTLE_MS,
     PromotionChoice,
 )
 from watchdog.resources.services.rules.contact import PeerContact
+from watchdog.resources.services.rules.decision import Cluster, Decision, Verdict
 from watchdog.resources.services.rules.payload import (
     DataRank,
     ElectionState,
     RecordCopy,
-    RunnerPeer,
     ServiceRecord,
     ServicesPayload,
 )
@@ -86,12 +89,19 @@ class PromotionState(NamedTuple):
     absent: Mapping[str, int] = {}
     """For how long each silent member has been missing, counting only time with a quorum."""
     now: int = 0
-    objection: Blocker | None = None
-    """Why this node could not promote all services now."""
-    ineligible: Blocker | None = None
-    """Why another node should be the coordinator."""
-    waiting: Blocker | None = None
-    """Why a coordinator on this node must neither promote nor take the VIPs."""
+    decisions: Mapping[str, Decision] = {}
+    """For each wanted service, in start order."""
+
+    @property
+    def ineligible(self) -> Blocker | None:
+        """Why another node should be the coordinator."""
+        why = next((x.why for x in self.decisions.values() if x.verdict is Verdict.YIELD), None)
+        return why._replace(remedy=None) if why else None
+
+    @property
+    def waiting(self) -> Blocker | None:
+        """Why a coordinator on this node must neither promote nor take the VIPs."""
+        return next((x.why for x in self.decisions.values() if not x.allows_vips), None)
 
     @property
     def wanted(self) -> list[PromotionChoice]:
@@ -151,12 +161,15 @@ class PromotionState(NamedTuple):
 
     def is_ready(self, node: str) -> bool:
         """Return True if all services run on `node`, and may be promoted there."""
-        instances = (choice.instances.get(node) for choice in self.wanted)
-        return all(x and x.row.state == "running" for x in instances) and self.accepts(node)
+        return all(candidates.is_ready(choice, node) for choice in self.wanted)
 
-    def accepts(self, node: str) -> bool:
-        """Return True if nothing is known against promoting all services on `node`."""
-        return not any(choice.objection(node) for choice in self.wanted)
+    def objection(self, node: str) -> Blocker | None:
+        """Return why not all services could be promoted on `node`."""
+        return next(filter(None, (candidates.objection(x, node) for x in self.wanted)), None)
+
+    def hold(self, name: str) -> Blocker | None:
+        """Return why the service has no primary until an operator chooses one."""
+        return decision.hold(self.choices[name]) if name in self.decisions else None
 
     def successor(self, eligible: Collection[str]) -> str:
         """Return the `eligible` peer with the highest promotion scores; "" if none, or a tie."""
@@ -173,7 +186,7 @@ class PromotionState(NamedTuple):
 
     def must_stay_stopped(self, name: str) -> bool:
         """Return True if a start of the service here could destroy the data of its replicas."""
-        return name in self.choices and self.choices[name].must_stay_stopped
+        return name in self.choices and former_primary.must_stay_stopped(self.choices[name])
 
 
 def restored(me: str, stored: ServicesPayload) -> PromotionState:
@@ -204,7 +217,7 @@ def _with_event(state: PromotionState, event: Event) -> PromotionState:
     choices, recorders = {**state.choices}, {**state.recorders}
     match event:
         case Observed():
-            return _judged(_observed(state, event), event.election)
+            return _decided(_observed(state, event), event.election)
         case Claimed(name, election):
             choice = choices[name]
             assert election.epoch, f"a claim of {name} without the lease"
@@ -288,42 +301,6 @@ def _recorded(kept: Recorder, choice: PromotionChoice, event: Observed) -> Recor
     return recorder.follow(kept, election)
 
 
-def _judged(state: PromotionState, election: ElectionState) -> PromotionState:
-    objection = ineligible = waiting = None
-    for choice in reversed(state.wanted):  # the first one's reasons are shown
-        if why := choice.objection(state.me):
-            objection, is_early = why, not election.epoch and choice.age_ms < SETTLE_MS
-            if choice.promoted or (is_early and choice.better_than(state.me)):
-                ineligible = why
-        if why := why or choice.awaited:
-            waiting = choice.with_remedy(why, is_paused=election.is_paused)
-    candidates = (x for x in election.peers if x.is_eligible and state.is_ready(x.name))
-    if objection and any(candidates):
-        ineligible = objection
-    elif why := _preferred(state, candidates):
-        remedy = Blocker(Cause.SWITCH_OR_RESUME) if election.is_paused else None
-        ineligible, waiting = why, why._replace(remedy=remedy)
-    return state._replace(objection=objection, ineligible=ineligible, waiting=waiting)
-
-
-def _preferred(state: PromotionState, candidates: Iterable[RunnerPeer]) -> Blocker | None:
-    """Return why one of the `candidates` is preferred to this node.
-
-    A node with failures is never preferred, because it would in turn defer to this one. One that is
-    reported dead is preferred only if that may save data.
-    """
-    me, wanted = state.me, state.wanted
-    if any(choice.promoted or choice.rank.is_forced for choice in wanted):
-        return None
-    healthy = [
-        peer.name
-        for peer in candidates
-        if peer.payload and not (peer.payload.is_barred or peer.payload.failed)
-        if not peer.is_called_dead or any(x.may_have_unseen_writes(peer.name) for x in wanted)
-    ]
-    best = max([me, *healthy], key=lambda node: [x.preference(node) for x in wanted])
-    for choice in wanted:
-        if (theirs := choice.preference(best)) > (ours := choice.preference(me)):
-            cause = next(x for x, a, b in zip(PREFERENCES, theirs, ours, strict=True) if a != b)
-            return Blocker(cause, choice.name, best)
-    return None
+def _decided(state: PromotionState, election: ElectionState) -> PromotionState:
+    cluster = Cluster(election, state.wanted)
+    return state._replace(decisions={x.name: decision.decide(x, cluster) for x in cluster.services})

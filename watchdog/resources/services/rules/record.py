@@ -11,11 +11,10 @@ a gap, as it has a voter that renewed the last lease; a current voter; the prima
 Versions up to 0.4.0 write no record. For their primaries one is *inferred* (`released`).
 """
 
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from enum import Enum, auto
 
 from watchdog.resources.services.rules.payload import (
-    OMITTED,
     DataRank,
     ElectionState,
     RecordCopy,
@@ -105,88 +104,7 @@ def matches(record: ServiceRecord, node: str, rank: DataRank) -> bool:
         return False
     # A rank that was recovered from the stamp is one generation lower.
     is_recovered = node == record.primary and rank.is_source and not rank.stamp
-    return rank.generation + is_recovered >= record.generation
-
-
-def admitted(
-    record: ServiceRecord, instances: Mapping[str, Instance], emptied: Collection[str], saved: int
-) -> set[str]:
-    """Return the nodes whose data may be promoted. The `emptied` ones have restarted without any.
-
-    Beside a matching instance, another one is admitted if it measurably has all of that one's data.
-    So is a live one with the `saved` generation, because the matching one may have restarted from
-    an older snapshot. A claim has listed those, unless it omits their names.
-    """
-    matching = {node: x for node, x in instances.items() if matches(record, node, x.rank)}
-    found = {node for node in matching if node not in emptied}
-    found |= _with_all_of(found, instances)
-    if matching and (OMITTED in record.replicas or not record.is_claim):
-        least = max(saved, record.oldest) if record.is_claim else saved
-        found |= {n for n, x in instances.items() if x.rank.is_live and x.rank.generation >= least}
-    return found
-
-
-def without_positions(
-    record: ServiceRecord, found: set[str], instances: Mapping[str, Instance]
-) -> set[str]:
-    """Narrow the admitted nodes `found` to the matching ones, for an unknown kind of server.
-
-    It may save each write at once, or after a minute. So a restarted instance and a live one that
-    has left the record may each have writes that the other lacks, and an operator must choose.
-    """
-    matching = {node for node in found if matches(record, node, instances[node].rank)}
-    is_clear = matching == found or any(instances[node].rank.is_live for node in matching)
-    return matching if is_clear else set()
-
-
-def without_log(
-    record: ServiceRecord,
-    found: set[str],
-    instances: Mapping[str, Instance],
-    absent: Collection[str] = (),
-) -> set[str]:
-    """Narrow the admitted nodes `found`, if Redis has crashed without an append-only file.
-
-    Its snapshot may be older or newer than the data of any other server, and a start to find out
-    would overwrite a replica. So an operator must choose, unless some current data has survived.
-    """
-    ranks = {node: one.rank for node, one in instances.items()}
-    matching = {node: ranks[node] for node in found if matches(record, node, ranks[node])}
-    unlogged = max((x.unlogged for x in matching.values()), default=0)
-    behind = {node for node, x in ranks.items() if x.is_live and x.generation < unlogged}
-    behind -= {*matching, *_with_all_of(matching, instances)}
-    has_survivor = any(
-        x.is_live or x.is_forced or (node == record.primary and not x.unlogged)
-        for node, x in ranks.items()
-        if node in (matching if behind else found)
-    )
-    is_alone = len(instances) == 1 and not absent
-    return found - behind if not unlogged or has_survivor or is_alone else set()
-
-
-def without_cover(
-    primary: str, found: set[str], instances: Mapping[str, Instance], *, keeps_position: bool
-) -> set[str]:
-    """Narrow the admitted nodes `found`, because the `primary` may have gone on without them.
-
-    Unless a server `keeps_position` across a restart, it cannot be compared with a live replica.
-    Each may then have writes that the other lacks, and an operator must choose.
-    """
-    row, rank, _ = instances[primary]
-    if primary not in found and row.state == "running":
-        return set()  # its disk may only be unmounted
-    if not (keeps_position or rank.is_live) and any(instances[x].rank.is_live for x in found):
-        return set()
-    return {primary} | _with_all_of([primary], instances)
-
-
-def _with_all_of(nodes: Collection[str], instances: Mapping[str, Instance]) -> set[str]:
-    marks = [x for node in nodes if (x := instances[node].sample) and x.is_final and x.received]
-    return {
-        node
-        for node, (_, rank, sample) in instances.items()
-        if sample and rank.generation and any(has_all_of(sample, x) for x in marks)
-    }
+    return rank.generation >= (record.generation - 1 if is_recovered else record.generation)
 
 
 def first_rivals(node: str, instances: Mapping[str, Instance]) -> list[str]:

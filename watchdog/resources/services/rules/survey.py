@@ -3,7 +3,7 @@
 import zlib
 from collections.abc import Mapping
 
-from watchdog.resources.services.rules import contact, released
+from watchdog.resources.services.rules import admission, contact, released
 from watchdog.resources.services.rules import record as records
 from watchdog.resources.services.rules.choice import (
     Occupied,
@@ -99,41 +99,17 @@ def _with_instances(
 def _with_record(
     choice: PromotionChoice, own: RecordCopy, newest: ServiceRecord, election: ElectionState
 ) -> PromotionChoice:
-    rank, instances, service = choice.rank, choice.instances, choice.service
-    record = released.in_force(newest, rank)
-    emptied = [node for node in instances if choice.is_emptied(node)]
-    complete = records.admitted(record, instances, emptied, rank.saved)
-    if not rank.newest:
-        complete = {node for node in complete if not records.first_rivals(node, instances)}
-    has_match = bool(complete)
-    complete = records.without_log(record, complete, instances, choice.absent)
-    is_snapshot_in_doubt = has_match and not complete
-    if not service.plan.lag_unit:
-        complete = records.without_positions(record, complete, instances)
-    is_uncovered = (
-        record.primary in instances
-        and bool(complete)
-        and not record.is_inferred
-        and not records.is_covered(choice.name, own, newest, election)
-    )
-    if is_uncovered:
-        keeps = service.is_measured and not service.plan.is_redis
-        complete = records.without_cover(record.primary, complete, instances, keeps_position=keeps)
+    rank, instances = choice.rank, choice.instances
+    choice = choice._replace(record=released.in_force(newest, rank))
+    is_covered = records.is_covered(choice.name, own, newest, election)
+    complete, doubt = admission.admit(choice, is_covered=is_covered)
     admitted = complete | {node for node, one in instances.items() if one.rank.is_forced}
     certainty = Certainty.CERTAIN
     has_led = 0 < election.epoch * PROMOTIONS_PER_EPOCH <= promotion_of(rank)
     if not (has_led or election.pair_peer):  # a pair has `unseen` instead
         ranked = {*choice.unranked, *(node for node, x in instances.items() if x.rank.generation)}
         certainty = records.certainty(choice.name, own, newest, ranked, election)
-    return choice._replace(
-        record=record,
-        certainty=certainty,
-        has_match=has_match,
-        is_snapshot_in_doubt=is_snapshot_in_doubt,
-        is_uncovered=is_uncovered,
-        admitted=admitted,
-        complete=complete,
-    )
+    return choice._replace(certainty=certainty, doubt=doubt, admitted=admitted, complete=complete)
 
 
 def _seat(choice: PromotionChoice, election: ElectionState) -> Occupied | Vacant:

@@ -231,9 +231,7 @@ def test_a_failed_post_demote_is_repeated_and_holds_up_the_promotion(
         while log.read_text().count("a post-demote") < 3:
             assert not (await asyncio.wait([promotion], timeout=0.01))[0]
         planner.promotion = step(planner.promotion, observed)
-        assert (
-            "failed notification post-demote of c" in planner.promotion.choices["db"].unapplied.text
-        )
+        assert "failed notification post-demote of c" in planner.promotion.decisions["db"].why.text
         if is_forced:
             assert not planner.force("db")
         else:

@@ -8,8 +8,8 @@ from tests.unit.watchdog.resources.services.rules.cluster import NAMES, Cluster,
 from watchdog.child.resource_api import ClusterView
 from watchdog.plan.services import CATCH_UP_AT_STOP_MS, CATCH_UP_MS
 from watchdog.resources.services.rules import summary
+from watchdog.resources.services.rules.candidates import SETTLE_MS
 from watchdog.resources.services.rules.catch_up import OVERDUE_BLOCK_MS
-from watchdog.resources.services.rules.choice import SETTLE_MS
 from watchdog.resources.services.rules.state import (
     ReplicationSample,
     ServerReading,

@@ -127,7 +127,7 @@ def test_the_operator_learns_the_score_and_where_to_look(cluster, score, shown):
     cluster.run(GRACE_MS)
     why = f"promotion score {shown} instead of 10000"
     why += ": DRBD may be disconnected, see `drbdadm status`"
-    assert why in cluster.nodes["b"].promotion.choices["db"].objection("b").text
+    assert why in cluster.nodes["b"].promotion.objection("b").text
     (db,) = summary.status_of(cluster.nodes["a"], cluster.payloads["a"], 0, {})["list"]
     assert [db["nodes"][node]["why"] for node in "ab"] == ["", why]
 

@@ -8,14 +8,12 @@ import pytest
 from tests.unit.watchdog.resources.services.rules.cluster import NAMES, Cluster, running, service
 from watchdog.child.resource_api import ClusterView
 from watchdog.resources.services.rules import summary
+from watchdog.resources.services.rules.absence import ABSENT_MS
 from watchdog.resources.services.rules.blockers import quoted
-from watchdog.resources.services.rules.choice import (
-    ABSENT_MS,
-    SCORE_WAIT_MS,
-    SETTLE_MS,
-)
+from watchdog.resources.services.rules.candidates import SETTLE_MS
 from watchdog.resources.services.rules.rank import SAVED_AFTER_MS
 from watchdog.resources.services.rules.recorder import GRACE_MS
+from watchdog.resources.services.rules.scores import SCORE_WAIT_MS
 from watchdog.resources.services.rules.state import Failures
 
 DB = service("db", where="promoted", notify_timeout_ms=90_000, restarts=100)

@@ -4,12 +4,13 @@ import json
 
 import pytest
 
+from tests.unit.watchdog.resources.services.rules.guards.support import choice, live
 from tests.unit.watchdog.resources.services.rules.test_record import WitnessedCluster
 from watchdog.resources.services.rules import summary
-from watchdog.resources.services.rules.choice import ABSENT_MS
+from watchdog.resources.services.rules.absence import ABSENT_MS
+from watchdog.resources.services.rules.admission import by_record
 from watchdog.resources.services.rules.payload import DataRank, ServiceRecord, ServiceRow, read
 from watchdog.resources.services.rules.rank import LOGGED_AFTER_MS, Instance
-from watchdog.resources.services.rules.record import admitted
 from watchdog.resources.services.rules.recorder import GRACE_MS
 
 
@@ -122,4 +123,6 @@ def test_a_claim_admits_a_recent_live_replica_only_beside_its_primary(
     claim = ServiceRecord(99, 2, 5, "a", ("b",), is_claim=True).shortened()
     ranks = {"a": DataRank(6), "b": DataRank(generation, is_live=True)}
     instances = {node: Instance(ServiceRow("running"), ranks[node]) for node in present}
-    assert admitted(claim, instances, (), saved) == {*expected}
+    assert by_record(choice(live(saved=saved), record=claim)._replace(instances=instances)) == {
+        *expected
+    }

@@ -4,7 +4,7 @@ import pytest
 
 from tests.unit.watchdog.resources.services.rules.test_promotion import filled
 from watchdog.resources.services.rules import summary
-from watchdog.resources.services.rules.choice import ABSENT_MS
+from watchdog.resources.services.rules.absence import ABSENT_MS
 from watchdog.terms import LEFT_OUT_STEP
 
 

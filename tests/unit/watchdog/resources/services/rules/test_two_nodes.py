@@ -5,7 +5,7 @@ import pytest
 from tests.unit.watchdog.resources.services.rules.cluster import ADDRESSES, Cluster, service
 from watchdog.child.resource_api import PeerFence
 from watchdog.resources.services.rules import summary
-from watchdog.resources.services.rules.choice import ABSENT_MS
+from watchdog.resources.services.rules.absence import ABSENT_MS
 from watchdog.resources.services.rules.contact import POWER_OFF_MS, SLACK_MS
 from watchdog.resources.services.rules.fencing import PeerFencing
 from watchdog.resources.services.rules.payload import ElectionState

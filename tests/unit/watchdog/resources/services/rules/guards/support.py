@@ -4,6 +4,7 @@ from tests.unit.watchdog.resources.services.rules.cluster import ADDRESSES, serv
 from watchdog.quorum import Weights
 from watchdog.resources.services.rules import phases
 from watchdog.resources.services.rules.choice import PromotionChoice
+from watchdog.resources.services.rules.decision import Cluster, decide
 from watchdog.resources.services.rules.payload import (
     DataRank,
     ElectionState,
@@ -74,3 +75,8 @@ def election(*peers, **changes):
 
 def cause(blocker):
     return blocker and blocker.cause.name
+
+
+def decided(found):
+    """As the coordinator, with no peer that could take over."""
+    return decide(found, Cluster(election(epoch=3), [found]))

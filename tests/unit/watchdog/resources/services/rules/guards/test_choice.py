@@ -15,24 +15,24 @@ from tests.unit.watchdog.resources.services.rules.guards.support import (
     at,
     cause,
     choice,
+    decided,
     live,
     local,
     primary,
     restarted,
 )
-from watchdog.resources.services.rules import phases
+from watchdog.resources.services.rules import candidates, decision, phases
+from watchdog.resources.services.rules.absence import ABSENT_MS
+from watchdog.resources.services.rules.admission import is_emptied
 from watchdog.resources.services.rules.blockers import quoted
-from watchdog.resources.services.rules.choice import (
-    ABSENT_MS,
-    SCORE_WAIT_MS,
-    SETTLE_MS,
-    Occupied,
-    Vacant,
-)
+from watchdog.resources.services.rules.candidates import SETTLE_MS
+from watchdog.resources.services.rules.choice import Doubt, Occupied, Vacant
+from watchdog.resources.services.rules.former_primary import must_stay_stopped
 from watchdog.resources.services.rules.payload import (
     ServiceRecord,
 )
 from watchdog.resources.services.rules.record import Certainty
+from watchdog.resources.services.rules.scores import SCORE_WAIT_MS
 from watchdog.resources.services.rules.state import AgentVerdict
 
 EMPTY = at(0, is_empty=True)
@@ -40,12 +40,15 @@ ON_B = Occupied("b", {})
 COMPARING = local(agent=AgentVerdict(score_wait=quoted("comparing")))
 
 
-def objection(*instances, **changes):
-    return cause(choice(*instances, **changes).objection("a"))
+def objection(*instances, plan=MYSQL, **changes):
+    return cause(candidates.objection(choice(*instances, plan=plan, **changes), "a"))
 
 
 def awaited(*instances, **changes):
-    return cause(choice(*instances, **changes).awaited)
+    """Why the VIPs wait. Every running instance has a score."""
+    scored = (x._replace(row=x.row._replace(score=0)) for x in instances)
+    found = decided(choice(*scored, **changes))
+    return None if found.allows_vips else cause(found.why)
 
 
 def test_beside_a_primary_only_a_complete_replica_is_a_successor():
@@ -54,7 +57,7 @@ def test_beside_a_primary_only_a_complete_replica_is_a_successor():
     for own in (live(EARLIER), restarted(), live(is_syncing=True)):
         assert objection(own, primary(), seat=ON_B) == "SYNCING"
     assert not objection(restarted(), live(state="promoting"), seat=ON_B)
-    assert not choice(live()).objection("c")
+    assert not candidates.objection(choice(live()), "c")
 
 
 def test_a_negative_score_forbids_a_promotion_unless_it_is_forced():
@@ -99,9 +102,9 @@ def test_positions_are_compared_among_the_live_replicas_of_one_primary():
     assert not objection(own, live(EARLIER, at(9)))
     for change in ({"score": -1}, {"state": "stopping"}, {"is_live": False}):
         assert not objection(own, live(G, at(9), **change))
-    assert not choice(own, own).may_have_unseen_writes("b")
+    assert decision._is_compared(choice(own, own), "b")
     for other in (live(), live(G, UNREAD)):
-        assert choice(own, other).may_have_unseen_writes("b")
+        assert not decision._is_compared(choice(own, other), "b")
 
 
 def test_a_restarted_mariadb_yields_to_a_replica_with_all_it_has_and_more():
@@ -138,28 +141,28 @@ def test_an_empty_server_yields_unless_its_clients_or_an_operator_wanted_that():
     assert objection(restarted(G, EMPTY), filled)
     for change in ("is_live", "is_forced", "was_empty"):
         assert not objection(live(G, EMPTY, **{"is_live": False, change: True}), filled)
-    assert choice(restarted(0, EMPTY, was_empty=True), filled).is_emptied("a")
-    assert choice(restarted(0, UNREAD, newest=0), filled).is_emptied("a")
-    assert not choice(restarted(G, UNREAD), filled).is_emptied("a")
+    assert is_emptied(choice(restarted(0, EMPTY, was_empty=True), filled), "a")
+    assert is_emptied(choice(restarted(0, UNREAD, newest=0), filled), "a")
+    assert not is_emptied(choice(restarted(G, UNREAD), filled), "a")
     assert not objection(restarted(G, EMPTY), restarted(G, UNREAD))
 
 
 def test_a_lone_server_counts_as_emptied_if_no_stamp_supports_it():
-    assert choice(restarted(G, EMPTY, stamp=0)).is_emptied("a")
-    assert choice(restarted(0), plan=MYSQL).is_emptied("a")
-    assert not choice(restarted(0)).is_emptied("a")
+    assert is_emptied(choice(restarted(G, EMPTY, stamp=0)), "a")
+    assert is_emptied(choice(restarted(0), plan=MYSQL), "a")
+    assert not is_emptied(choice(restarted(0)), "a")
     for own in (restarted(G, EMPTY), restarted(stamp=0), restarted(0, EMPTY, stamp=0, newest=0)):
-        assert not choice(own, plan=MYSQL).is_emptied("a")
+        assert not is_emptied(choice(own, plan=MYSQL), "a")
 
 
 @pytest.mark.parametrize(
     ("changes", "expected"),
     [
         ({"admitted": "b"}, "OLDER_DATA"),
-        ({"admitted": "b", "is_uncovered": True}, "POSSIBLY_OLDER_DATA"),
+        ({"admitted": "b", "doubt": Doubt.GAP}, "POSSIBLY_OLDER_DATA"),
         ({"absent": {"b": 0, "c": 0}}, "HOLDER_ABSENT"),
         ({"absent": {"b": 0, "c": 0}, "record": ServiceRecord(G)}, "NODES_ABSENT"),
-        ({"has_match": True}, "NOT_COMPARABLE"),
+        ({"doubt": Doubt.GAP}, "NOT_COMPARABLE"),
         ({}, "DATA_LOST"),
     ],
 )
@@ -169,9 +172,9 @@ def test_the_operator_learns_why_the_data_is_not_admitted(changes, expected):
 
 def test_before_the_first_promotion_the_operator_learns_of_other_data():
     own = restarted(0, at(1), newest=0)
-    assert awaited(own, restarted(0, at(2)), live(), admitted="") == "EXISTING_DATA"
+    assert awaited(own, restarted(0, at(2)), restarted(0), admitted="") == "EXISTING_DATA"
     assert awaited(own, restarted(0, at(2, tables=1)), admitted="") == "ROWS_NOT_COMPARED"
-    assert choice(own, own, own, admitted="bc").objection("a")[2:4] == ("a", "b")
+    assert candidates.objection(choice(own, own, own, admitted="bc"), "a")[2:4] == ("a", "b")
 
 
 def test_no_timeout_ends_the_wait_for_a_node_that_may_have_a_newer_record():
@@ -227,19 +230,23 @@ def test_a_restarted_replica_waits_a_while_for_the_score_of_one_that_starts():
 
 
 def test_a_promotion_needs_final_positions_and_no_backlog():
-    assert not choice(live(G, at(1)), live(G, at(1))).undecided
-    assert choice(restarted(G, at(1, is_final=False))).undecided.note == "not read yet"
-    assert choice(live(), live(G, at(1, is_known=False, why="down"))).undecided.note == "down"
-    assert not choice(live(G, UNREAD, is_forced=True)).undecided
+    assert not decided(choice(live(G, at(1)), live(G, at(1)))).why
+    assert decided(choice(restarted(G, at(1, is_final=False)))).why.note == "not read yet"
+    assert decided(choice(live(), live(G, at(1, is_known=False, why="down")))).why.note == "down"
+    assert not decided(choice(live(G, UNREAD, is_forced=True))).why
     backlog = at(2, applied={})
-    assert cause(choice(live(G, backlog), live(G + 1)).unapplied.remedy) == "AWAIT_OR_FORCE"
-    assert not choice(live(), service=local(MYSQL, phases.Promoting(), backlog)).unapplied
-    assert not choice(live()).unapplied
+    assert cause(decided(choice(live(G, backlog), live(G + 1))).why.remedy) == "AWAIT_OR_FORCE"
+    assert cause(decided(choice(live(G, backlog))).why) == "BACKLOG"
+    assert (
+        cause(decided(choice(live(), service=local(MYSQL, phases.Promoting(), backlog))).why)
+        != "BACKLOG"
+    )
+    assert cause(decided(choice(live())).why) != "BACKLOG"
 
 
 def test_only_a_score_that_is_final_and_recent_attracts_the_service():
     def score_of_b(own, **changes):
-        return choice(own, live(score=7), **changes).preference("b")[2]
+        return candidates.preference(choice(own, live(score=7), **changes), "b")[2]
 
     outdated = Vacant({"b": 7}, was_demoted=True)
     assert score_of_b(restarted(), seat=outdated) == 7
@@ -254,13 +261,21 @@ def test_a_restarted_primary_is_preferred_and_a_lasting_backlog_is_avoided():
     found = choice(
         restarted(is_source=True), live(G, at(2), is_source=True), restarted(G, at(2, applied={}))
     )
-    assert [found.preference(x)[:2] for x in "abc"] == [(True, True), (False, True), (False, True)]
-    assert [found._replace(age_ms=SETTLE_MS).preference(x)[1] for x in "abc"] == [True, True, False]
+    assert [candidates.preference(found, x)[:2] for x in "abc"] == [
+        (True, True),
+        (False, True),
+        (False, True),
+    ]
+    assert [candidates.preference(found._replace(age_ms=SETTLE_MS), x)[1] for x in "abc"] == [
+        True,
+        True,
+        False,
+    ]
 
 
 def test_a_former_primary_stays_stopped_while_replicas_could_copy_its_old_data():
     def stays(*others, **changes):
-        return choice(restarted(is_source=True), *others, **changes).must_stay_stopped
+        return must_stay_stopped(choice(restarted(is_source=True), *others, **changes))
 
     assert not stays(restarted(G + 1))
     assert not stays()
@@ -277,7 +292,7 @@ def test_a_former_primary_stays_stopped_while_replicas_could_copy_its_old_data()
     assert stays(primary(LATER), live(), seat=ON_B, plan=plan, age_ms=limit_ms - 1)
     assert not stays(primary(LATER), live(), seat=ON_B, plan=plan, age_ms=limit_ms)
     for own in (restarted(), restarted(is_source=True, is_forced=True)):
-        assert not choice(own, has_quorum=False).must_stay_stopped
+        assert not must_stay_stopped(choice(own, has_quorum=False))
 
 
 def test_a_record_is_relayed_only_if_no_absent_node_can_have_a_newer_one():
@@ -318,5 +333,7 @@ def test_the_primary_and_the_best_data_that_is_left_keep_the_lead():
     [(True, "", "POSSIBLY_OLDER_DATA"), (False, "", "OLDER_DATA"), (True, "ab", "OLDER_DATA")],
 )
 def test_data_that_cannot_be_compared_is_not_called_older(has_match, admitted, expected):
-    found = choice(restarted(), live(), has_match=has_match, admitted={*admitted})
-    assert cause(found.objection("a")) == expected
+    found = choice(
+        restarted(), live(), doubt=Doubt.GAP if has_match else Doubt.NO_MATCH, admitted={*admitted}
+    )
+    assert cause(candidates.objection(found, "a")) == expected

@@ -6,10 +6,13 @@ import pytest
 
 from tests.unit.watchdog.resources.services.rules.guards.support import (
     LATER,
+    MYSQL,
     NOW,
     RECORD,
+    REDIS,
     G,
     at,
+    choice,
     election,
     live,
     peer,
@@ -17,7 +20,7 @@ from tests.unit.watchdog.resources.services.rules.guards.support import (
     restarted,
 )
 from watchdog.child.resource_api import PeerFence
-from watchdog.resources.services.rules import record, recorder, released
+from watchdog.resources.services.rules import admission, record, recorder, released
 from watchdog.resources.services.rules.contact import (
     OPERATOR_WAIT_MS,
     SLACK_MS,
@@ -99,7 +102,7 @@ def test_only_a_primary_that_lost_its_state_file_may_be_a_generation_behind():
 )
 def test_without_positions_an_unlisted_replica_is_never_admitted(listed, found, expected):
     instances = {"a": listed, "b": restarted(), "c": live(G - 1)}
-    assert record.without_positions(RECORD, {*found}, instances) == {*expected}
+    assert admission.despite_unknown_saving(choice(*instances.values()), {*found}) == {*expected}
 
 
 @pytest.mark.parametrize(
@@ -115,12 +118,15 @@ def test_without_positions_an_unlisted_replica_is_never_admitted(listed, found, 
 )
 def test_snapshots_cannot_be_compared_with_a_replica_left_behind(listed, unlisted, expected):
     instances = {"a": listed, "b": restarted(unlogged=G - 1), "c": unlisted}
-    assert record.without_log(RECORD, {*instances}, instances) == {*expected}
+    found = choice(*instances.values(), plan=REDIS)
+    assert admission.despite_snapshot(found, {*instances}) == {*expected}
 
 
 def test_an_unlisted_instance_is_admitted_only_beside_a_matching_one():
     def admits(other, sample=None, last=RECORD):
-        return "c" in record.admitted(last, {"b": restarted(G, sample), "c": other}, (), G - 1)
+        own = restarted(0, saved=G - 1)
+        found = choice(own, restarted(G, sample), other, plan=MYSQL, record=last)
+        return "c" in admission.by_record(found)
 
     assert admits(live(G - 1))
     assert not admits(live(G - 2))
@@ -137,7 +143,7 @@ def test_an_unlisted_instance_is_admitted_only_beside_a_matching_one():
 
 def test_an_unwatched_primary_is_the_only_choice_unless_it_cannot_be_compared():
     def left(own, former, found="ab", *, keeps=False):
-        return record.without_cover("b", {*found}, {"a": own, "b": former}, keeps_position=keeps)
+        return admission.despite_gap(choice(own, former, plan=MYSQL if keeps else REDIS), {*found})
 
     assert left(live(), live()) == left(restarted(), restarted()) == {"b"}
     assert left(live(), restarted(), keeps=True) == {"b"}

@@ -24,9 +24,8 @@ from tests.unit.watchdog.resources.services.rules.guards.support import (
 )
 from watchdog.resources.services.rules import phases, promotion
 from watchdog.resources.services.rules.blockers import Cause
-from watchdog.resources.services.rules.choice import (
-    SETTLE_MS,
-)
+from watchdog.resources.services.rules.candidates import SETTLE_MS
+from watchdog.resources.services.rules.choice import Doubt
 from watchdog.resources.services.rules.evidence import LAG_MAX_MS
 from watchdog.resources.services.rules.payload import (
     RecordCopy,
@@ -69,7 +68,7 @@ def test_only_a_known_server_may_replace_a_primary_that_has_just_lost_it(plan, a
     last = RECORD._replace(replicas=())
     crashed = peer("b", restarted(state="stopped", saved=G - 1, is_source=True), last)
     found = seen(live(G - 1, saved=G - 1), crashed, last=last, service=local(plan))
-    assert (found.has_match, found.admitted) == (True, {*admitted})
+    assert (found.doubt is not Doubt.NO_MATCH, found.admitted) == (True, {*admitted})
 
 
 def test_waiting_time_counts_only_with_a_quorum_and_while_nothing_changes():
@@ -240,7 +239,7 @@ def test_one_of_several_services_is_enough_to_hold_back_a_node():
     state = first(live())._replace(choices={"db": ready, "cache": late})
     assert state.is_starting
     assert not state.is_ready("b")
-    assert not state._replace(choices={"db": ready, "cache": choice(live(score=-1))}).accepts("a")
+    assert state._replace(choices={"db": ready, "cache": choice(live(score=-1))}).objection("a")
 
 
 def test_the_step_refuses_a_claim_beside_the_local_primary():

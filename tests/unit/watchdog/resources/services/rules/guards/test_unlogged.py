@@ -12,11 +12,13 @@ from tests.unit.watchdog.resources.services.rules.guards.support import (
     G,
     at,
     choice,
+    decided,
     local,
     primary,
     restarted,
 )
 from watchdog.resources.services.rules import phases
+from watchdog.resources.services.rules.choice import Doubt
 from watchdog.resources.services.rules.payload import DataRank
 from watchdog.resources.services.rules.promotion import PromotionState
 from watchdog.resources.services.rules.rank import JUST_UNLOGGED, DataFacts, LocalData, tracked
@@ -74,7 +76,7 @@ def test_the_mark_is_stored_with_the_claim_but_does_not_block_it(phase, expected
 
 def test_a_coordinator_with_older_data_does_not_promise_that_a_snapshot_takes_over():
     both = restarted(EARLIER, unlogged=EARLIER), restarted(state="stopped", unlogged=G)
-    own = choice(*both, plan=REDIS, admitted=(), has_match=True, is_snapshot_in_doubt=True)
-    text = own.with_remedy(own.objection("a"), is_paused=False).text
+    own = choice(*both, plan=REDIS, admitted=(), doubt=Doubt.SNAPSHOT)
+    text = decided(own).why.text
     assert "b has crashed with `appendonly no`" in text
     assert "has; to accept the data of b," in text
