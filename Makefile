@@ -210,7 +210,8 @@ mutate: $(STAMP) ## test MUTANTS=100 (or all) mutants of each set of rules; SEED
 		$(if $(SEED),--seed $(SEED)) $(ARGS) $(FILES) || exit; done
 
 golden: $(STAMP) ## rewrite the scenarios' output: review the diff, explain it in the commit
-	GOLDEN=rewrite $(PY) -m pytest -q -p no:randomly tests/scenarios
+	GOLDEN=rewrite $(PY) -m pytest -q -p no:randomly tests/scenarios \
+		tests/unit/watchdog/resources/services/rules/test_decision_table.py
 
 system: $(VENV)/.providers ## real processes in network namespaces (as root; MARKER=postgresql selects some)
 	@sh packaging/prerequisites.sh $(PYTHON) network system bgp

@@ -369,6 +369,8 @@ class AgentView:
         self, service: ServiceState, wall_ms: int
     ) -> tuple[int | None, Blocker | None]:
         name, me = service.plan.name, self._planner.me
+        if service.plan.is_builtin:
+            return None, None  # an OCF agent may have left a score behind
         if (vote := self._gtid_election(service)) is None:
             visible, score = self.store.visible, f"master-{name}"
             text = visible.get(transient_key(me, score)) or visible.get(f"forever:{me}:{score}", "")

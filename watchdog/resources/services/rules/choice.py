@@ -61,6 +61,8 @@ class PromotionChoice(NamedTuple):
     # derived anew in each step
     is_disabled: bool = False
     has_quorum: bool = False
+    ignores_scores: bool = False
+    """A reachable instance has a built-in agent, which sets none. Only a negative one counts."""
     is_held: bool = False
     """The instance may have writes from a split brain, and stays stopped for an operator."""
     instances: Mapping[str, Instance] = {}
@@ -114,16 +116,16 @@ class PromotionChoice(NamedTuple):
 
     @property
     def expects_scores(self) -> bool:
-        return self.rank.has_scores
+        return self.rank.has_scores and not self.ignores_scores
 
     @property
     def score_wait(self) -> Blocker | None:
         """Why the agent's scores are not final yet."""
-        return self.service.agent.score_wait
+        return None if self.ignores_scores else self.service.agent.score_wait
 
     @property
     def engine(self) -> Engine:
-        return engine_of(self.service)
+        return engine_of(self.service, ignores_scores=self.ignores_scores)
 
     def compare(self, node: str, other: str) -> Order:
         return self.engine.compare(self.instances[node], self.instances[other])

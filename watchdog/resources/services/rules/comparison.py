@@ -39,12 +39,13 @@ class Engine(NamedTuple):
     after_crash: AfterCrash
 
 
-def engine_of(service: ServiceState) -> Engine:
+def engine_of(service: ServiceState, *, ignores_scores: bool) -> Engine:
     plan = service.plan
     if plan.is_redis:
         return Engine(_by_position, AfterCrash.WRITES)
     if plan.lag_unit:
-        return Engine(_mariadb, AfterCrash.POSITION if service.is_measured else AfterCrash.WRITES)
+        after_crash = AfterCrash.POSITION if service.is_measured else AfterCrash.WRITES
+        return Engine(_mariadb if ignores_scores else _ocf_mariadb, after_crash)
     if plan.is_drbd:
         return Engine(partial(_drbd, plan), AfterCrash.UNKNOWN)
     return Engine(lambda _one, _other: Order.UNKNOWN, AfterCrash.UNKNOWN)
@@ -73,9 +74,15 @@ def _by_position(one: Instance, other: Instance) -> Order:
 
 def _mariadb(one: Instance, other: Instance) -> Order:
     """GTIDs survive a restart, so a restarted server is compared too."""
-    if not one.rank.is_live and _continues(other, one):
+    is_superseded = one.rank.is_live and promotion_of(other.rank) < promotion_of(one.rank)
+    if _continues(other, one) and not is_superseded:
         return Order.BEHIND
     return _by_position(one, other)
+
+
+def _ocf_mariadb(one: Instance, other: Instance) -> Order:
+    """Released versions leave it to the scores whether a live server is behind a restarted one."""
+    return _by_position(one, other) if one.rank.is_live else _mariadb(one, other)
 
 
 def _continues(other: Instance, one: Instance) -> bool:

@@ -18,7 +18,11 @@ from watchdog.resources.services.rules import absence, admission, candidates, ex
 from watchdog.resources.services.rules.blockers import Blocker, Cause
 from watchdog.resources.services.rules.candidates import SETTLE_MS
 from watchdog.resources.services.rules.choice import PromotionChoice
-from watchdog.resources.services.rules.comparison import shares_stream
+from watchdog.resources.services.rules.comparison import (
+    AfterCrash,
+    is_restarted_primary,
+    shares_stream,
+)
 from watchdog.resources.services.rules.payload import ElectionState, RunnerPeer
 from watchdog.resources.services.rules.rank import Instance, unverified
 from watchdog.resources.services.rules.scores import SCORE_WAIT_MS
@@ -191,10 +195,20 @@ def instance_is_not_running(choice: PromotionChoice, _: Cluster) -> Blocker | No
 def position_is_unread(choice: PromotionChoice, _: Cluster) -> Blocker | None:
     own = choice.instances[choice.me]
     for node, one in choice.instances.items():
-        sample, counts = one.sample, node == choice.me or shares_stream(own, one)
-        if counts and sample and not (sample.is_known and sample.is_final):
-            note = sample.why or "not read yet"
-            return Blocker(Cause.POSITION_PENDING, choice.name, node, note=note)
+        is_needed = node == choice.me or shares_stream(own, one)
+        if is_needed and (why := _unread_position(choice, node)):
+            return why
+    return None
+
+
+def restarted_replica_is_unread(choice: PromotionChoice, _: Cluster) -> Blocker | None:
+    """It may be the only one that has confirmed a commit. An OCF agent waits for it by itself."""
+    if not choice.ignores_scores or choice.engine.after_crash is not AfterCrash.POSITION:
+        return None
+    for node, one in choice.instances.items():
+        is_up = one.row.state in (*STARTING, "running")
+        if is_up and not is_restarted_primary(one) and (why := _unread_position(choice, node)):
+            return why
     return None
 
 
@@ -230,6 +244,7 @@ RULES: Final = (
     Rule(notification_has_failed, Verdict.WAIT, allows_vips=True),
     Rule(instance_is_not_running, Verdict.WAIT, allows_vips=True),
     Rule(position_is_unread, Verdict.WAIT, allows_vips=True),
+    Rule(restarted_replica_is_unread, Verdict.WAIT, allows_vips=True),
     Rule(agent_is_choosing, Verdict.WAIT, allows_vips=True),
     Rule(witness_is_unheard, Verdict.WAIT, allows_vips=True),
 )
@@ -266,6 +281,13 @@ def _is_worth_a_move(peer: RunnerPeer, cluster: Cluster) -> bool:
     if not peer.payload or peer.payload.is_barred or peer.payload.failed:
         return False
     return not (peer.is_called_dead and all(_is_compared(x, peer.name) for x in cluster.services))
+
+
+def _unread_position(choice: PromotionChoice, node: str) -> Blocker | None:
+    sample = choice.instances[node].sample
+    if sample is None or (sample.is_known and sample.is_final):
+        return None
+    return Blocker(Cause.POSITION_PENDING, choice.name, node, note=sample.why or "not read yet")
 
 
 def _is_compared(choice: PromotionChoice, node: str) -> bool:

@@ -252,6 +252,8 @@ class ServicesPayload(NamedTuple):
     fallbacks: Mapping[str, bool] = {}
     """For each service with `synchronous_fallback`: whether the sender, as its primary, has
     outdated the replica. Not sent up to 0.5.0."""
+    builtin: tuple[str, ...] = ()
+    """The services for which the sender uses a built-in agent. Not sent up to 0.5.0."""
 
     def shortened(self, why_size: int) -> "ServicesPayload":
         """Cut the messages, and mark the records' replicas as unknown.
@@ -302,6 +304,8 @@ class ServicesPayload(NamedTuple):
             del fields["strays"]
         if not self.unstopped:
             del fields["unstopped"]
+        if not self.builtin:
+            del fields["builtin"]
         if not self.fallbacks:
             del fields["fallbacks"]
         if not self.health:
@@ -466,6 +470,7 @@ def read(text: str) -> ServicesPayload | None:
             health={name: _typed(("",), [x])[0] for name, x in found.get("health", {}).items()},
             ranks={name: _rank(row) for name, row in found.get("ranks", {}).items()},
             fallbacks={name: x is True for name, x in found.get("fallbacks", {}).items()},
+            builtin=_names(found.get("builtin")) or (),
             active=_names(found.get("active")),
             replication={name: _sample(x) for name, x in found.get("replication", {}).items()},
             is_catching_up=found.get("is_catching_up") is True,

@@ -58,6 +58,8 @@ def comparable(choice: PromotionChoice, node: str) -> int:
 
     A score from before a planned demotion must not overrule the target of the switchover.
     """
+    if choice.ignores_scores:
+        return 0
     own = choice.instances[choice.me]
     is_outdated = choice.was_demoted and own.rank.is_live and node in choice.seat.scores
     is_final = own.row.state == "running" and not choice.score_wait

@@ -79,6 +79,7 @@ def payload_of(planner: ServicePlanner, boot_ms: int) -> ServicesPayload:
             for name, x in planner.services.items()
             if x.vitals.health.is_symptom
         },
+        builtin=tuple(name for name, x in planner.services.items() if x.plan.is_builtin),
         is_catching_up=planner.catch_up.is_active,
         records={name: x.copy for name, x in planner.promotion.recorders.items()},
         fallbacks={

@@ -36,8 +36,9 @@ def refreshed(
 ) -> PromotionChoice:
     """`is_current` is False if the peer of a two-node cluster may have run alone."""
     newest, passed_ms = kept.newest(election), now - (choice.data.now or now)
+    choice = _with_scoring(choice, election)
     choice = _with_instances(choice, newest, election, now)
-    choice = _with_record(choice, kept.copy._replace(record=kept.wanted), newest, election)
+    choice = with_record(choice, kept.copy._replace(record=kept.wanted), newest, election)
     peer, seat = election.pair_peer, _seat(choice, election)
     is_behind = not is_current or choice.rank.generation < choice.rank.newest
     is_behind |= kept.contact.has_gap and newest.primary == peer
@@ -47,7 +48,6 @@ def refreshed(
         is_held=is_split(choice.data, is_pair=bool(peer)),
         unseen=peer if is_behind and peer in choice.absent else "",
         source_position=_source_position(choice, election),
-        compares_positions=choice.compares_positions or bool(choice.service.agent.score_wait),
     )
     is_ageing = new.promoted == choice.promoted and new.has_quorum and not new.is_disabled
     starts = {node: new.instances[node].row.starts for node in new.unranked}
@@ -55,6 +55,14 @@ def refreshed(
         age_ms=new.age_ms + passed_ms if is_ageing else 0,
         unranked_starts=starts if new.promoted else new.unranked_starts,
     )
+
+
+def _with_scoring(choice: PromotionChoice, election: ElectionState) -> PromotionChoice:
+    sent = (peer.payload for peer in election.peers if peer.payload)
+    if choice.service.plan.is_builtin or any(choice.name in x.builtin for x in sent):
+        return choice._replace(ignores_scores=True, compares_positions=False)
+    compares_positions = choice.compares_positions or bool(choice.service.agent.score_wait)
+    return choice._replace(ignores_scores=False, compares_positions=compares_positions)
 
 
 def _coordinator_in(
@@ -96,7 +104,7 @@ def _with_instances(
     return choice._replace(data=data, instances=instances, unread=unread, unranked=unranked)
 
 
-def _with_record(
+def with_record(
     choice: PromotionChoice, own: RecordCopy, newest: ServiceRecord, election: ElectionState
 ) -> PromotionChoice:
     rank, instances = choice.rank, choice.instances
