@@ -189,7 +189,7 @@ def test_no_timeout_ends_the_wait_for_a_node_that_may_have_a_newer_record():
     assert not waits(live(), Certainty.UNRECORDED, plan=MYSQL)
     assert not waits(live(newest=0), Certainty.UNKNOWN)
     assert not waits(live(is_forced=True), Certainty.UNKNOWN)
-    assert not waits(live(), Certainty.UNKNOWN, seat=ON_B)
+    assert not awaited(live(), primary(), certainty=Certainty.UNKNOWN, absent={"c": 0}, seat=ON_B)
 
 
 def test_a_restarted_instance_waits_a_while_for_nodes_that_may_have_its_last_writes():
