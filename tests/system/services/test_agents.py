@@ -294,3 +294,25 @@ def test_redis_is_promoted_at_the_vip_and_the_other_one_follows() -> None:
         lab.wait(lambda: lab.row(first, "redis").get("state") == "promoted")
         write_and_read("abcde", second)
         lab.cluster.expect_one_holder()
+
+
+@pytest.mark.redis
+def test_the_built_in_redis_survives_a_switchover_and_a_kill() -> None:
+    with machines(REDIS.replace("ocf:heartbeat:", "builtin:")) as lab:
+
+        def say(*words: str) -> str:
+            return ask(lab, "gamma", "redis-cli", "-h", VIP, *words)
+
+        first, second = ready(lab)
+        assert say("incr", "k") == "1"
+        wait_complete(lab, first, second)
+        lab.command(first, "switchover", "--wait")
+        assert say("incr", "k") == "2"
+        lab.wait(lambda: ask(lab, first, "redis-cli", "get", "k") == "2")
+        wait_complete(lab, second, first)
+        assert "sync_full:0" in say("info", "stats")
+        pid = say("info", "server").partition("process_id:")[2].split()[0]
+        os.kill(int(pid), signal.SIGKILL)
+        lab.wait(lambda: lab.row(first, "redis").get("state") == "promoted")
+        assert say("incr", "k") == "3"
+        lab.wait(lambda: ask(lab, second, "redis-cli", "get", "k") == "3")

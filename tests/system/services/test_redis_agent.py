@@ -152,9 +152,10 @@ def test_a_primary_that_returns_empty_is_not_copied(pair, monkeypatch):
 
 
 def test_a_start_lasts_until_the_data_is_loaded(pair):
-    a, _ = pair("key-load-delay 100000\nloading-process-events-interval-bytes 1024")
+    a, _ = pair("key-load-delay 100000\nrdbcompression no")
     a.do("start", "promote")
-    a.say("MSET " + " ".join(f"{key} {os.urandom(1024).hex()}" for key in range(5)))
+    for key in range(5):
+        a.say(f"SETRANGE {key} {2 << 20} x")  # it answers after each 2 MiB
     a.do("stop", "start")
     assert a.say("DBSIZE") == "5"
 

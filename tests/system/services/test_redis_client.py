@@ -299,12 +299,12 @@ def test_a_paused_redis_replica_has_a_backlog(connect):
 def test_redis_in_protected_mode_is_found_by_a_connection(
     connect, tmp_path, monkeypatch, options, is_denied
 ) -> None:
-    """Redis counts only 127.0.0.1 as local, so the client connects from another address."""
+    """Only 7.0 denies 127.0.0.2: later versions count it as local, and 6.2 trusts any `bind`."""
     port, path = free_port(), tmp_path / "redis.sock"
     params = {"rundir": str(tmp_path), "port": str(port), "config": str(tmp_path / "conf")}
     (tmp_path / "conf").write_text(options.removeprefix("--"))
     words = f"--port {port} --bind 127.0.0.1 --unixsocket {path} --dir {tmp_path} {options}"
-    is_denied &= b" v=6." not in subprocess.check_output(("redis-server", "-v"))  # `bind` ends it
+    is_denied &= b" v=7.0." in subprocess.check_output(("redis-server", "-v"))
     remote = partial(asyncio.open_connection, local_addr=("127.0.0.2", 0))
     monkeypatch.setattr(asyncio, "open_connection", remote)
     with running("redis-server", *words.split()):

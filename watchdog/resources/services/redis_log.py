@@ -4,7 +4,8 @@ A file system can store the new size of a file before its data. Any sync on it m
 such as that of the stamp. Redis loads a log that ends early, but refuses one that ends in zeros.
 
 Every command ends with a line feed, so no complete one is removed. If synced data has turned into
-zeros, the log ends up shorter than its stamp records, and the instance loses its rank.
+zeros, the log ends up shorter than its stamp records, and the instance loses its rank. Before
+version 7, the stamp does not record that size.
 """
 
 import fcntl

@@ -106,6 +106,7 @@ class ReplicationWatch:
         self._meter = LagMeter()
         self._may_be_blocked = False
         self._was_urgent = False
+        self._awaited: Position = {}
         self._link_down: tuple[str, int] | None = None
         """The node to which the Redis replica has no link, and since when."""
 
@@ -201,6 +202,12 @@ class ReplicationWatch:
         is_urgent |= bool(self._service.probe_request and choice and choice.age_ms < URGENT_MS)
         if is_urgent != self._was_urgent:
             self._was_urgent = is_urgent
+            self._due.set()
+        # Clients wait while a replica confirms the primary's last position, so it does not pause.
+        is_replica = is_urgent and self._service.state == "running"
+        awaited = choice.source_position if choice and is_replica else {}
+        if awaited != self._awaited:
+            self._awaited = awaited
             self._due.set()
 
     async def poll(self) -> None:
