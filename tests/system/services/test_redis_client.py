@@ -111,6 +111,8 @@ def test_a_full_server_answers_the_kept_connection_even_after_timeouts(start):
     redis.process.send_signal(signal.SIGCONT)
     assert asyncio.run(redis.client.settings())["appendfsync"] == "everysec"
     assert redis.health() is redis.health(redis.new_client()) is Health.TOO_MANY_CLIENTS
+    redis.say("CONFIG SET maxclients 3")
+    assert (redis.health(), redis.health()) == (Health.TOO_MANY_CLIENTS, Health.SERVING)
 
 
 def test_a_killed_connection_is_replaced_and_a_killed_server_does_not_listen(start):

@@ -60,6 +60,7 @@ class RedisServer:
         self._plan = plan
         self._connection: RedisConnection | None = None
         self._lock = asyncio.Lock()
+        self._rejected: int | None = None
 
     async def config(self) -> redis_config.Config:
         return await asyncio.to_thread(redis_config.read, self._paths.config)
@@ -76,7 +77,7 @@ class RedisServer:
         return redis_config.replication_port(running if running["port"] else await self.config())
 
     async def health(self) -> Health:
-        info = await self._ask(f"{INFO}\r\nINFO memory\r\nINFO clients")
+        info = await self._ask(f"{INFO}\r\nINFO memory\r\nINFO clients\r\nINFO stats")
         numbers = {name: int(value) for name, value in NUMBER.findall(info)}
         if numbers.get("loading"):
             return Health.LOADING
@@ -89,8 +90,14 @@ class RedisServer:
             needed = await self._setting("min-replicas-to-write")
             if numbers["min_slaves_good_slaves"] < (int(needed) if needed.isdecimal() else 1):
                 return Health.AWAITS_REPLICA
-        is_full = 0 < numbers.get("maxclients", 0) <= numbers.get("connected_clients", 0)
-        return Health.TOO_MANY_CLIENTS if is_full else Health.SERVING
+        return Health.TOO_MANY_CLIENTS if self._is_full(numbers) else Health.SERVING
+
+    def _is_full(self, numbers: dict[str, int]) -> bool:
+        """A pool that reconnects is often just below the limit. Protected mode rejects, too."""
+        earlier, self._rejected = self._rejected, numbers.get("rejected_connections", 0)
+        has_rejected = earlier is not None and self._rejected > earlier
+        clients = numbers.get("connected_clients", 0) + numbers.get("connected_slaves", 0)
+        return 0 < numbers.get("maxclients", 0) <= (2 * clients if has_rejected else clients)
 
     async def _cannot_persist(self, info: str) -> bool:
         if "\naof_enabled:1" in info and "\naof_last_write_status:err" in info:
