@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from harness.disks import Disk
 from harness.processes import put_script
 from watchdog.guardian.resources import service_groups
 from watchdog.guardian.resources.service_groups import PREFIX, ServiceGroups
@@ -88,6 +89,30 @@ def test_a_stuck_server_is_killed_long_before_its_stop_timeout(bench: Bench, lim
     bench.agent(DAEMON, "while [ -e /proc/$(cat pid)/exe ]; do sleep 0.1; done")
     stop = AgentJob("stop", 1, kill_after_ms=limit_ms)
     assert bench.run(START, stop, stop_timeout_ms=3_600_000) == ["running", "stopped"]
+
+
+@pytest.mark.parametrize(
+    ("options", "states"),
+    [
+        ({"hung_ms": 5_000}, ["stopped", "stopped", "failed"]),
+        ({"hung_ms": 5_000, "shared_storage": True}, ["stop_failed"]),
+        ({}, ["stop_failed"]),
+    ],
+)
+def test_a_killed_server_that_waits_for_its_own_disk_counts_as_stopped(
+    bench, monkeypatch, options, states
+):
+    monkeypatch.setattr("watchdog.resources.services.worker.EXIT_MS", 0)
+    blocked = "until grep -q percpu_rwsem /proc/$!/wchan; do sleep 0.01; done"
+    bench.agent(f"setsid touch disk/file > /dev/null 2>&1 & {blocked}")
+    jobs = AgentJob("stop", 1, kill_after_ms=0), AgentJob("monitor"), START
+    disk = Disk(bench.directory / "image", bench.directory / "disk")
+    try:
+        disk.make()
+        disk.freeze()
+        assert bench.run(START, *jobs[: len(states)], **options) == ["running", *states]
+    finally:
+        disk.remove()
 
 
 def test_no_monitor_delays_the_failure_of_a_stop_that_leaves_processes(bench, monkeypatch) -> None:

@@ -19,7 +19,8 @@ from watchdog.cli.common.output import columns, cut
 from watchdog.cli.monitoring import status_table
 from watchdog.cli.operations import maintenance
 from watchdog.cli.workloads import service_preview
-from watchdog.status import service_problems, services
+from watchdog.conditions.codes import Code
+from watchdog.status import health, service_problems, services
 from watchdog.status.parse import normalize
 from watchdog.status.reply import ServiceStatus, StatusReply
 from watchdog.status.services import UP
@@ -33,6 +34,7 @@ POLL_S: Final = 0.05
 WAIT_S: Final = 30.0
 """How long to wait for a service to start or stop, in addition to its configured timeouts."""
 PROGRESS_AFTER_S: Final = 2.0
+SERVER_CODES: Final = (Code.SERVICE_NOT_SERVING, Code.SERVICE_UNFIT)
 JSON: Final = click.Option(["--json", "as_json"], is_flag=True, help="Print one JSON object.")
 COMMAND_PARAMS: Final = (
     click.Argument(["name"]),
@@ -74,6 +76,7 @@ def show(*, as_json: bool, **where: Any) -> None:
     _services_or_exit(body)
     width = columns(1, WIDTH)
     lines = [cut(line, width) for line in status_table.service_table(body, width)]
+    found = [one for one in health.problems(body) if one["code"] in SERVER_CODES]
     for text in status_table.service_notes(body):
         lines += textwrap.wrap(text, width, subsequent_indent="    ")
     if body["coordinator"] is None:
@@ -81,7 +84,7 @@ def show(*, as_json: bool, **where: Any) -> None:
     click.echo(
         json.dumps(raw["services"], indent=2) if as_json else "\n".join(map(printable, lines))
     )
-    sys.exit(int(body["coordinator"] is None or any(service_problems.problems(body))))
+    sys.exit(int(body["coordinator"] is None or any((*found, *service_problems.problems(body)))))
 
 
 @command.command(params=[*COMMAND_PARAMS])

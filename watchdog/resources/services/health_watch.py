@@ -106,6 +106,7 @@ class HealthWatch:
             why = health_report.symptom(vitals.health)
             planner.apply(self._name, events.StopLimited(0))
             planner.apply(self._name, events.Died(why, now))
+            planner.apply(self._name, Vitals())
             count = self._service.failures.total
             self._log.warning("service_failed", service=self._name, why=why, fail_count=count)
             self._wake()

@@ -191,6 +191,8 @@ UNIT_SETTLE_MS: Final = 100_000
 timeouts cannot serve as the limit, because they may be infinite."""
 DEMOTE_RESTART_S: Final = 5.0
 PID_FILE_POLL_S: Final = 0.05
+EXIT_MS: Final = 30_000
+"""How long a start waits for a killed server to free its memory, or for its disk to return."""
 PAUSE_MIN_S: Final = 0.005
 PAUSE_MAX_S: Final = 0.25
 
@@ -248,7 +250,9 @@ class ServiceWorker:
         try:
             if self._is_probing and self.tracker.is_dying():
                 return "stopped", ""
-            if job.verb == "start" and not await _wait_until(lambda: not self.tracker.is_dying()):
+            if job.verb == "start" and not await _wait_until(
+                lambda: not self.tracker.is_dying(), EXIT_MS, PAUSE_MAX_S
+            ):
                 return "failed", "start: its killed process has not exited yet; check its disk"
             if job.suspicion is not None:
                 return await self._examine(job.suspicion, is_up=is_up)
@@ -619,11 +623,13 @@ def _has_stopped(stop: AgentResult, found: AgentResult, *, needs_proof: bool) ->
     return found.state == "stopped" or (stop.ok and not found.ok)
 
 
-async def _wait_until(is_done: Callable[[], bool]) -> bool:
-    """Poll `is_done` for up to two seconds. Return False on timeout."""
-    until_ms = clock.now_ms() + SETTLE_MS
+async def _wait_until(
+    is_done: Callable[[], bool], within_ms: int | None = None, pause_s: float = PAUSE_MIN_S
+) -> bool:
+    """Poll `is_done`. Return False on timeout."""
+    until_ms = clock.now_ms() + (SETTLE_MS if within_ms is None else within_ms)
     while not is_done():
         if clock.now_ms() >= until_ms:
             return False
-        await asyncio.sleep(PAUSE_MIN_S)
+        await asyncio.sleep(pause_s)
     return True

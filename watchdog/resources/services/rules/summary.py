@@ -40,7 +40,7 @@ WAITING_SIZE_MAX: Final = 300
 
 def payload_of(planner: ServicePlanner, boot_ms: int) -> ServicesPayload:
     """Return the service state for the peers. `boot_ms` is the wall-clock time of the boot."""
-    reason_count = sum(bool(x.outside.waiting or x.why) for x in planner.services.values())
+    reason_count = sum(bool(_why(x)) for x in planner.services.values())
     why_size = max(WHY_SIZE_MAX, REASONS_SIZE // max(1, reason_count))
     lagging = {name: x.data.lagging for name, x in planner.promotion.choices.items()}
     rows = {
@@ -48,7 +48,7 @@ def payload_of(planner: ServicePlanner, boot_ms: int) -> ServicesPayload:
             InstanceState.RESTARTING if service.outside.waiting else service.status,
             service.failures.total,
             service.starts,
-            cut(service.outside.waiting or service.why, why_size),
+            cut(_why(service), why_size),
             boot_ms + until if (until := _banned_until(planner, service)) > planner.now else 0,
             service.probe_request if planner.election.epoch else "",
             "" if service.is_active else service.confirmed_probe,
@@ -89,6 +89,12 @@ def payload_of(planner: ServicePlanner, boot_ms: int) -> ServicesPayload:
         },
         sees=(planner.election.coordinator or "") if planner.election.witnessed else None,
     )
+
+
+def _why(service: ServiceState) -> str:
+    if service.vitals.is_confirmed:
+        return health_report.symptom(service.vitals.health)
+    return service.outside.waiting or service.why
 
 
 def stored_of(planner: ServicePlanner) -> ServicesPayload:

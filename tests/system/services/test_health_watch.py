@@ -1,0 +1,96 @@
+"""How one real Redis primary is judged, without a cluster."""
+
+import asyncio
+import signal
+from contextlib import ExitStack, closing
+from dataclasses import replace
+from types import SimpleNamespace
+
+import pytest
+
+from tests.system.services.test_redis_client import Redis
+from tests.system.services.test_replicated_servers import WAIT_S
+from watchdog.plan.services import ServicePlan
+from watchdog.resources.services.redis import RedisServer
+from watchdog.resources.services.replication_watch import ReplicationWatch
+from watchdog.resources.services.rules import phases, summary
+from watchdog.resources.services.rules.health import Health, Verdict
+from watchdog.resources.services.rules.payload import ElectionState, ServicesPayload
+from watchdog.resources.services.rules.planner import ServicePlanner
+from watchdog.resources.services.rules.state import AgentJob, ServiceState
+from watchdog.timing import clock
+
+pytestmark = pytest.mark.redis
+PLAN = ServicePlan("db", "", "ocf", "/redis", where="promoted", hung_ms=3_000)
+
+
+class Primary:
+    def __init__(self, stack):
+        def connect(params, kind):
+            return stack.enter_context(
+                closing(RedisServer(replace(PLAN, params=params, kind=kind)))
+            )
+
+        self.redis = Redis(stack, connect, "appendonly yes", "lua-time-limit 1500")
+        stack.callback(self.redis.process.kill)
+        service = ServiceState(PLAN, 1, phases.Promoted())
+        self.planner = ServicePlanner("a", "::1", [service], ServicesPayload(), has_fence=False)
+        self.planner.observe(ElectionState(1, "a", me="a"), clock.now_ms())
+        self.planner.decide()
+        log = SimpleNamespace(warning=lambda *_, **__: None, error=lambda *_, **__: None)
+        self.watch = ReplicationWatch(service, self.planner, log, bool, "a", self.redis.client)
+
+    @property
+    def service(self):
+        return self.planner.services["db"]
+
+    async def suffer(self, fault, is_done):
+        """Return the state in which a failing monitor leaves the server, once it `is_done`."""
+        await self.watch.poll()
+        fault()
+        async with asyncio.timeout(WAIT_S), asyncio.TaskGroup() as tasks:
+            watching = tasks.create_task(self.watch.run())
+            while not is_done():
+                await asyncio.sleep(0.1)
+                self.watch.health.step(self.redis.process.pid)
+            job = AgentJob("monitor")
+            state, _ = await self.watch.execute(job, lambda: asyncio.sleep(0, ("failed", "")))
+            watching.cancel()
+        return state
+
+
+@pytest.fixture
+def primary():
+    with ExitStack() as stack:
+        yield Primary(stack)
+
+
+@pytest.mark.parametrize(
+    ("command", "health"),
+    [
+        (b"CONFIG SET maxclients 1", Health.TOO_MANY_CLIENTS),
+        (b"EVAL 'while true do end' 0", Health.BUSY),
+    ],
+)
+def test_a_busy_primary_is_reported_and_survives_a_failed_monitor(primary, command, health):
+    story = primary.suffer(
+        lambda: primary.redis.application.sendall(command + b"\r\n"),
+        lambda: primary.service.vitals.is_confirmed,
+    )
+    assert asyncio.run(story) == "promoted"
+    assert primary.service.vitals[:2] == (health, Verdict.MOVE_IS_FUTILE)
+    assert "SERVICE_NOT_SERVING" in summary.alarms_of(primary.planner)
+    assert (primary.service.reading.script_ms is not None) == (health is Health.BUSY)
+
+
+def test_a_frozen_primary_is_given_up_without_its_monitor(primary):
+    def freeze():
+        primary.redis.process.send_signal(signal.SIGSTOP)
+
+    def is_killed():
+        if is_due := primary.service.kill_after_ms == 0:
+            primary.redis.process.kill()
+        return is_due
+
+    assert asyncio.run(primary.suffer(freeze, is_killed)) == "failed"
+    assert primary.service.why == "it does not answer"
