@@ -35,7 +35,7 @@ RULE_SETS = {
     "services": RuleSet(
         "watchdog.resources.services.rules",
         "absence admission candidates choice comparison contact decision drbd evidence exclusion "
-        "former_primary promotion rank record recorder released scores survey",
+        "fallback former_primary promotion rank record recorder released scores survey",
         (f"{UNIT}/resources/services/rules",),
     ),
     "election": RuleSet(

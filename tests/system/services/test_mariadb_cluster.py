@@ -49,7 +49,7 @@ def install(lab):
         data.with_name("my.cnf").write_text(SETTINGS.format(data=data, number=number))
 
 
-def test_mariadb_keeps_its_commits_in_a_switchover_and_a_crash():
+def test_mariadb_keeps_its_commits_in_a_switchover_a_crash_and_a_fallback():
     with machines(SERVICE, before_start=install) as lab:
 
         def sql(text, node="gamma", host=VIP):
@@ -67,5 +67,16 @@ def test_mariadb_keeps_its_commits_in_a_switchover_and_a_crash():
         sql("INSERT INTO t VALUES (3)")
         assert sql(ROWS) == "1,2,3"
         lab.wait(lambda: sql(ROWS, second, "127.0.0.1") == "1,2,3")
+
+        wait_complete(lab, first, second)
+        lab.cluster.cut(second)
+        sql("INSERT INTO t VALUES (4)")
+        lab.wait(lambda: lab.view(first)["list"][0]["fallback"])
+        lab.cluster.cut(first)  # the guardian kills the only server with that row
+        lab.cluster.heal(second)
+        lab.wait(lambda: f"{first}, which has newer data" in lab.view(second)["waiting"])
+        lab.cluster.heal(first)
+        wait_complete(lab, first, second)
+        lab.wait(lambda: sql(ROWS, second, "127.0.0.1") == "1,2,3,4")
         assert not any("sesame" in lab.cluster.log(name) for name in MEMBERS)
         lab.cluster.expect_one_holder()
