@@ -213,7 +213,7 @@ SERVICE_SETTINGS: Final = Condition(
     Impact.NONE,
     blocks_switchover=False,
     meaning="A setting can lose writes in Redis or MariaDB "
-    "(docs/ocf-agents.md#settings-that-lose-writes), or in DRBD (docs/replication.md#drbd).",
+    "(docs/ocf-agents.md#settings-that-lose-writes), or in DRBD (docs/drbd.md).",
     confirm="Query the setting with `CONFIG GET` in Redis, `SHOW VARIABLES` in MariaDB, "
     "or `drbdadm dump` and `drbdsetup show`.",
     cause=OWN_MESSAGE,

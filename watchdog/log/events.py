@@ -290,7 +290,7 @@ _WorkloadWarning = Literal[
     # a service was handed over without proof that its replica [has every
     # write](../replication.md#replication-lag)
     "service_not_caught_up",
-    # a [DRBD](../replication.md#drbd) primary goes on without its secondary, which cannot take over
+    # a [DRBD](../drbd.md) primary goes on without its secondary, which cannot take over
     "drbd_peer_outdated",
     # MariaDB [commits without its replica](mariadb-fallback.md), which is outdated
     "service_fallback_began",
