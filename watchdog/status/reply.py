@@ -147,6 +147,8 @@ class ServiceStatus(TypedDict):
     state: InstanceState
     node: str | None
     stopped: StopRequest | None
+    hold: str
+    """Why there is no primary until an operator acts, with the remedy; "" if none has to."""
     record: ServiceRecordStatus | None
     fallback: bool | None
     """Whether the primary has outdated its replica; None without `synchronous_fallback`."""

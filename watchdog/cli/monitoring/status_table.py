@@ -124,7 +124,9 @@ def service_table(body: StatusReply, width: int) -> Iterator[str]:
 
 
 def service_notes(body: StatusReply) -> Iterator[str]:
-    if waiting := services.waiting(body):
+    holds = {one["name"]: one["hold"] for one in services.services(body) if one["hold"]}
+    yield from (f"service {name} needs an operator: {why}" for name, why in holds.items())
+    if not holds and (waiting := services.waiting(body)):
         yield f"services: {waiting}"
     yield from stop_lines(body)
     yield from instance_lines(body)
@@ -183,6 +185,10 @@ def _service_row(service: ServiceStatus) -> tuple[str, ...]:
     if service["probe_ms"] is not None and service["probe_timeout_ms"] is not None:
         probe = f"{service['probe_ms']:.0f} ms of {service['probe_timeout_ms'] / 1000:g} s"
     state, nodes = service["state"].replace("_", " "), nodes_of(service) or "-"
+    if service["hold"]:
+        state = "held"
+    elif service["where"] == "promoted" and service["state"] == InstanceState.RUNNING:
+        state = "not promoted"
     return service["name"], state, nodes, _failures(service), probe, service["agent"]
 
 

@@ -6,23 +6,26 @@ from watchdog.resources.services.rules.health import Health, Verdict
 from watchdog.resources.services.rules.state import ServiceState
 
 TEXTS: Final = {
-    Health.BUSY: ("it is busy with a script", "wait, or end it with `SCRIPT KILL`"),
-    Health.LOADING: ("it is loading its data", "wait until that is done"),
+    Health.BUSY: (
+        "it is busy with a script",
+        "run `SCRIPT KILL` if it is stuck, or kill the server if that is refused",
+    ),
+    Health.LOADING: ("it is loading its data", "see `INFO persistence` for the progress"),
     Health.TOO_MANY_CLIENTS: (
         "it refuses new clients, because it has too many",
-        "close idle connections, or raise the server's limit",
+        "set a higher limit, or close idle connections",
     ),
     Health.CANNOT_PERSIST: (
         "it cannot write to its disk",
-        "free space in its data directory, or see the server's log",
+        "make sure that its data directory is writable and has free space",
     ),
-    Health.OUT_OF_MEMORY: ("it has reached `maxmemory`", "delete keys, or raise that limit"),
+    Health.OUT_OF_MEMORY: ("it has reached `maxmemory`", "set a higher limit, or delete keys"),
     Health.AWAITS_REPLICA: (
         "its writes wait for a replica",
-        "find out with `quorumdog service` why none replicates",
+        "run `quorumdog service` to see why none replicates",
     ),
     Health.SILENT: ("it does not answer", "check the state of its process with `ps`"),
-    Health.DISK_HUNG: ("its disk does not complete writes", "check its storage with `dmesg`"),
+    Health.DISK_HUNG: ("its disk does not complete writes", "check the storage with `dmesg`"),
 }
 """The symptom and its remedy."""
 OUTLOOKS: Final = {

@@ -40,7 +40,7 @@ WAITING_SIZE_MAX: Final = 300
 
 def payload_of(planner: ServicePlanner, boot_ms: int) -> ServicesPayload:
     """Return the service state for the peers. `boot_ms` is the wall-clock time of the boot."""
-    reason_count = sum(bool(_why(x)) for x in planner.services.values())
+    reason_count = sum(bool(_why(planner, x)) for x in planner.services.values())
     why_size = max(WHY_SIZE_MAX, REASONS_SIZE // max(1, reason_count))
     lagging = {name: x.data.lagging for name, x in planner.promotion.choices.items()}
     rows = {
@@ -48,7 +48,7 @@ def payload_of(planner: ServicePlanner, boot_ms: int) -> ServicesPayload:
             InstanceState.RESTARTING if service.outside.waiting else service.status,
             service.failures.total,
             service.starts,
-            cut(_why(service), why_size),
+            cut(_why(planner, service), why_size),
             boot_ms + until if (until := _banned_until(planner, service)) > planner.now else 0,
             service.probe_request if planner.election.epoch else "",
             "" if service.is_active else service.confirmed_probe,
@@ -91,7 +91,9 @@ def payload_of(planner: ServicePlanner, boot_ms: int) -> ServicesPayload:
     )
 
 
-def _why(service: ServiceState) -> str:
+def _why(planner: ServicePlanner, service: ServiceState) -> str:
+    if planner.promotion.is_held(service.plan.name):
+        return "it is held for an operator, as it may have writes that the other nodes lack"
     if service.vitals.is_confirmed:
         return health_report.symptom(service.vitals.health)
     return service.outside.waiting or service.why
@@ -286,6 +288,7 @@ def status_of(
                 "node": leader if is_placed else None,
                 "fail_count": sum(one.fail_count for one in rows.values()),
                 "stopped": stop and {"by": stop.by, "reason": stop.reason, "since_ms": stop.stamp},
+                "hold": hold.text if (hold := planner.promotion.hold(name)) else "",
                 "record": _record_status(planner, name),
                 "fallback": payloads.get(leader, own).fallbacks.get(name),
                 **local.get(name, {}),

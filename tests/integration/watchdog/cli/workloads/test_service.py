@@ -27,6 +27,12 @@ def test_the_list_has_an_exit_code_for_scripts(tmp_path) -> None:
     assert (found.exit_code, json.loads(found.stdout)["list"][0]["state"]) == (1, "failed")
 
 
+def test_the_list_shows_a_hold_instead_of_a_running_service(tmp_path) -> None:
+    found = run(tmp_path, [with_app(where="promoted", hold="its data was lost")])
+    assert (found.exit_code, found.stdout.splitlines()[1].split()[:2]) == (1, ["app", "held"])
+    assert "service app needs an operator: its data was lost" in found.stdout
+
+
 def test_a_restart_returns_after_the_next_start(tmp_path) -> None:
     """Immediately after the command, the old process is still running."""
     bodies = [with_app(), with_app(), with_app(state="stopping"), with_app(place={"starts": 3})]

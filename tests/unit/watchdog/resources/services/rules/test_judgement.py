@@ -10,6 +10,7 @@ from watchdog.resources.services.rules import health_report, judgement, phases, 
 from watchdog.resources.services.rules.health import CONFIRM_MS, Health, Verdict, Vitals
 from watchdog.resources.services.rules.judgement import Failure, Findings, Others
 from watchdog.resources.services.rules.state import AgentJob, ServerReading, ServiceState
+from watchdog.status.phrasing import split_remedy
 
 PLAN = ServicePlan("db", "", "builtin", "redis", where="promoted", hung_ms=6_000)
 REDIS = ServiceState(PLAN, 1, phases.Promoted())
@@ -73,6 +74,7 @@ def test_a_stall_of_the_runner_does_not_count_against_the_server():
 def test_every_symptom_and_verdict_has_a_text():
     assert health_report.TEXTS.keys() == {x for x in Health if x.is_symptom}
     assert health_report.OUTLOOKS.keys() == {*Verdict} - {Verdict.NO_SYMPTOM}
+    assert all(split_remedy("; ".join(x)) == x for x in health_report.TEXTS.values())
 
 
 MONITOR, PROBE = AgentJob("monitor"), AgentJob("monitor", probe_request="1.1")
@@ -172,3 +174,14 @@ def test_a_primary_that_stays_down_raises_an_alarm_for_the_witness():
     cluster.settle()
     cluster.settle(CONFIRM_MS)
     assert "SERVICE_NOT_SERVING" in summary.alarms_of(cluster.nodes["a"])
+
+
+def test_every_server_shows_a_hold():
+    cluster = StampedCluster("redis")
+    cluster.blackout()
+    for node in "ab":
+        cluster.wipe(node)
+    assert cluster.promoted() == ""
+    for planner in map(cluster.nodes.get, "ab"):
+        (row,) = summary.status_of(planner, summary.payload_of(planner, 0), 0, {})["list"]
+        assert "quorumdog service promote db" in row["hold"]
