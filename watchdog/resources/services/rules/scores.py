@@ -56,12 +56,14 @@ def ahead_of(choice: PromotionChoice, node: str) -> str:
 def comparable(choice: PromotionChoice, node: str) -> int:
     """Return the score of `node`, or this node's own if the two cannot be compared.
 
-    A score from before a planned demotion must not overrule the target of the switchover.
+    A score from before a planned demotion must not overrule the target of the switchover. Nor may a
+    later one if positions protect the data: the agent mysql changes it from monitor to monitor.
     """
     if choice.ignores_scores:
         return 0
     own = choice.instances[choice.me]
-    is_outdated = choice.was_demoted and own.rank.is_live and node in choice.seat.scores
+    is_no_news = choice.service.is_measured or node in choice.seat.scores
+    is_outdated = choice.was_demoted and own.rank.is_live and is_no_news
     is_final = own.row.state == "running" and not choice.score_wait
     counts = is_final and not is_outdated and node not in choice.unranked
     return (choice.instances[node] if counts else own).row.score or 0

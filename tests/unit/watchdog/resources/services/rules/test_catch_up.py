@@ -148,6 +148,17 @@ def test_a_write_that_gets_past_the_block_fails_the_handover(cluster):
     assert "after the demotion" in cluster.report.failure
 
 
+def test_a_score_that_rises_after_the_demotion_does_not_overrule_the_target(cluster):
+    cluster.scores = dict.fromkeys(NAMES, 1)
+    cluster.settle(60_000)
+    cluster.leave("b")
+    cluster.scores["c"], rival = 3600, cluster.nodes["c"]
+    rival.apply("db", rival.services["db"].agent._replace(score=3600))
+    cluster.step("c")
+    cluster.elect("b")
+    assert cluster.promoted() == "b"
+
+
 def test_a_new_runner_checks_the_replica_again(cluster):
     cluster.leave_with_a_write_before("a stop app")
     cluster.restart("a")
