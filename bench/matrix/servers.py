@@ -98,6 +98,7 @@ def sentinel(site: Site, *, is_large: bool = False) -> None:
 
 
 def mariadb(site: Site, *, is_large: bool = False) -> None:
+    site.run("ab", "systemd-tmpfiles --create --prefix=/run/mysqld")  # as at a real boot
     site.copy_example("mariadb")
     site.follow_readme()
     _, status = site.machines["a"].status()

@@ -75,6 +75,7 @@ class ServiceMachine:
             "sh",
             "-ec",
             f"hostname {self.name}; ip address add {address}/24 dev {LINK}; ip link set {LINK} up;"
+            "systemd-tmpfiles --create --prefix=/run/mysqld;"
             "systemctl start dbus.socket systemd-logind",
         )
 
