@@ -315,11 +315,12 @@ class AgentView:
             self.store.write(vote.gtid_key, NO_TRANSACTIONS, 0, wall_ms)
 
     def promotion_began(self, service: ServiceState, wall_ms: int) -> None:
-        """Publish the address of a built-in MariaDB for the replicas with ocf:heartbeat:mariadb."""
+        """Publish a built-in primary as its OCF agent would, for the replicas that still use it."""
         plan, election = service.plan, self._planner.election
-        if plan.is_builtin and plan.engine == MARIADB_AGENT:
-            address = election.servers.get(self._planner.me, "")
-            self.store.write(f"forever::{plan.name}_REPL_INFO", address, election.epoch, wall_ms)
+        if plan.is_builtin:
+            me = self._planner.me
+            source = me if plan.is_redis else election.servers.get(me, "")
+            self.store.write(f"forever::{plan.name}_REPL_INFO", source, election.epoch, wall_ms)
 
     def binlog_source(self, service: ServiceState) -> BinlogSource | None:
         """Return the recorded replication source of a promotable mysql service; else None."""
