@@ -8,11 +8,11 @@ import json
 import os
 import re
 import zlib
-from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import BinaryIO, Final
 
+from watchdog.plan.services import ServicePlan
 from watchdog.resources.services import redis_config
 from watchdog.resources.services.rules.payload import GENERATION_MAX
 from watchdog.resources.services.rules.state import DataStamp, FileExtent, StampCover
@@ -102,9 +102,9 @@ def last_modified(index: Path) -> tuple[int, int]:
     return zlib.crc32(os.fsencode(os.path.realpath(index))), max(times_ms)
 
 
-def read_stopped(params: Mapping[str, str], owner: str) -> DataStamp:
+def read_stopped(plan: ServicePlan, owner: str) -> DataStamp:
     """Return the stamp of a stopped Redis, found through its configuration. Raises OSError."""
-    config = redis_config.read(redis_config.path_of(params))
+    config = redis_config.read(redis_config.installation_of(plan).config)
     directory, name = Path(config.get("dir", "")), config.get("dbfilename", "dump.rdb")
     stamp = read(directory / f"quorumdog-{Path(name).name}.stamp", owner)
     if config.get("appendonly", "").lower() == "yes":

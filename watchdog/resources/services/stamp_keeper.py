@@ -159,9 +159,7 @@ class StampKeeper:
         if not (is_open and service.plan.is_redis and service.status == "stopped"):
             return
         with suppress(OSError):  # then nothing is proven
-            stamp = await asyncio.to_thread(
-                stamp_file.read_stopped, service.plan.params, self._owner
-            )
+            stamp = await asyncio.to_thread(stamp_file.read_stopped, service.plan, self._owner)
             now = self._service
             if (now.status, now.starts, now.job) == ("stopped", service.starts, None):
                 self._planner.apply(self._name, stamp)

@@ -4,6 +4,7 @@ import os
 
 import pytest
 
+from watchdog.plan.services import ServicePlan
 from watchdog.resources.services import stamp_file
 from watchdog.resources.services.rules.state import DataStamp, FileExtent, StampCover
 
@@ -57,5 +58,6 @@ def test_the_last_write_of_a_stopped_redis_counts_only_for_the_files_that_it_use
     for setting in ("yes", "no"):
         (config := tmp_path / "redis.conf").write_text(f"dir {tmp_path}\nappendonly {setting}\n")
         is_same = (setting == "yes") == (index == manifest)
-        found = stamp_file.read_stopped({"config": str(config)}, "a")
+        plan = ServicePlan("kv", "", "builtin", "redis", {"config": str(config)})
+        found = stamp_file.read_stopped(plan, "a")
         assert found == stamp._replace(modified_ms=9_000 * is_same)
