@@ -166,7 +166,7 @@ def test_a_server_in_its_unit_is_writable_only_under_the_lease(cluster):
 def test_the_nodes_change_over_from_the_ocf_agent_one_at_a_time(cluster):
     def change_over(machine):
         (machine.root / "etc/quorumdog/quorumdog.conf").write_text(cluster.builtin)
-        cluster.after("service_started", machine, machine, "systemctl reload quorumdog")
+        cluster.after("service_started", machine, machine, "quorumdog reload")
         assert cluster.show(machine, "ActiveState") == "active"
 
     cluster.prepare(cluster.ocf)

@@ -19,7 +19,7 @@ from watchdog.plan.services import ServicePlan
 from watchdog.resources.agents import agent_files, running, server_unit
 from watchdog.resources.agents.calls import ENVIRONMENT, AgentCall, describe_exit, systemctl
 from watchdog.resources.agents.driver import Launch
-from watchdog.resources.agents.systemd import UnitStatus
+from watchdog.resources.agents.systemd import ShownUnit, UnitStatus
 from watchdog.system import procfs
 
 LAUNCHER: Final = """\
@@ -27,6 +27,7 @@ sh -c 'cat /proc/$$/stat >"$0" && exec "$@"' "$0" "$@" 2>&1 |
     (umask 077; exec tail -c 4096 >"$0.output") >/dev/null 2>&1 &
 """
 """Runs a command in the background. `$0` gets its identity, and `$0.output` its last words."""
+CGROUPS: Final = "/sys/fs/cgroup"
 POLL_S: Final = 0.01
 OUTPUT_POLLS: Final = 30
 IDENTITY_POLLS: Final = 1_000
@@ -38,6 +39,8 @@ class ServerProcess:
     def __init__(self, service: ServicePlan, directory: str, run: running.Run) -> None:
         self._unit, self._run = service.unit, run
         self._identity = Path(directory, f"server-{service.name}")
+        self._cgroup = ""
+        """The directory of the unit's cgroup, once that has been seen to exist."""
 
     @property
     def pid(self) -> int:
@@ -50,8 +53,13 @@ class ServerProcess:
         return pid if is_alive else 0
 
     async def is_unit_down(self) -> bool:
-        """Return True unless there is a unit that runs, starts or stops."""
-        return not self._unit or (await self._status()).state in ("inactive", "failed")
+        """Return True unless there is a unit that runs, starts or stops.
+
+        A failover waits for this. systemd removes the cgroup of a stopped unit, which saves a call.
+        """
+        if not self._unit or (self._cgroup and not os.access(self._cgroup, os.F_OK)):
+            return True
+        return (await self._status()).state in ("inactive", "failed")
 
     async def start(self, launch: Launch, timeout_ms: int) -> None:
         self._identity.parent.mkdir(parents=True, exist_ok=True)
@@ -92,7 +100,10 @@ class ServerProcess:
 
     async def _status(self) -> UnitStatus:
         call = systemctl("show", self._unit, running.COMMAND_TIMEOUT_MS)
-        return UnitStatus.parse(await self._call(call))
+        shown = ShownUnit(await self._call(call))
+        if shown.cgroup and os.access(CGROUPS + shown.cgroup, os.F_OK):
+            self._cgroup = CGROUPS + shown.cgroup
+        return shown.status
 
     async def _call(self, call: AgentCall) -> str:
         exited = await self._run(call)
