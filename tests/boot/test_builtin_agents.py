@@ -56,7 +56,8 @@ class Mariadb:
         machine.run("sh", "-c", "mariadbd --user=mysql --bootstrap --skip-log-bin </etc/schema.sql")
 
     def write(self, machine, row):
-        return bool(test_mariadb.sql(machine, f"INSERT INTO app.t VALUES ({row}); SELECT 1"))  # noqa: S608
+        insert = f"INSERT INTO app.t VALUES ({row}); SELECT 1"  # noqa: S608
+        return bool(test_mariadb.sql(machine, insert))
 
     def rows(self, machine):
         return test_mariadb.sql(machine, test_mariadb.ROWS).split()
