@@ -154,9 +154,9 @@ class MariadbServer:
         """
         row = await self.query(HEALTH)
         data, log = (os.fsdecode(bytes.fromhex(row.get(x, ""))) for x in ("data_dir", "log"))
-        directories = {data, log.rpartition("/")[0]} - {""}
-        if directories and await asyncio.to_thread(any, map(_is_unwritable, directories)):
-            return Health.CANNOT_PERSIST
+        for directory in {data.rstrip("/"), log.rpartition("/")[0]} - {""}:
+            if await asyncio.to_thread(_is_unwritable, directory):
+                return Health.CANNOT_PERSIST
         before, self._obstacle = self._obstacle, None
         if await self.has_waiting_commits():
             self._obstacle = Health.AWAITS_REPLICA, (await self.query(CONFIRMED)).get("Value")

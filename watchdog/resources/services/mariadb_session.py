@@ -6,7 +6,9 @@ environment and the statements on its standard input, so neither is visible to o
 
 import asyncio
 import contextlib
+import os
 import re
+import signal
 from asyncio.subprocess import PIPE, Process
 from collections.abc import Mapping
 from pathlib import Path
@@ -81,8 +83,9 @@ class MariadbSession:
         client, self._client = self._client, None
         if client is not None and client.stdin is not None:
             client.stdin.close()
-            with contextlib.suppress(ProcessLookupError):
-                client.terminate()
+            if client.returncode is None:  # `terminate` could reap it before the event loop does
+                with contextlib.suppress(ProcessLookupError):
+                    os.kill(client.pid, signal.SIGTERM)
 
     async def _reply(self, client: Process) -> bytes:
         assert client.stdout is not None, "no output pipe"
@@ -159,7 +162,7 @@ def error_of(errors: str) -> OSError:
 def literal(text: str) -> str:
     """Quote `text` for this session, whose `sql_mode` allows backslash escapes."""
     escapes = {"\\": r"\\", "'": "''", "\n": r"\n", "\r": r"\r", "\0": r"\0"}
-    return f"'{text.translate(str.maketrans(escapes))}'"
+    return "'" + "".join(escapes.get(x, x) for x in text) + "'"
 
 
 def columns_of(output: bytes) -> dict[str, str]:
