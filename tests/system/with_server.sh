@@ -72,7 +72,11 @@ esac
     esac
     case $server in
     mariadb-*) relocate_mariadb ;;
-    valkey-*) for file in "$programs"/valkey-*; do ln -s "$file" "$programs/redis-${file##*/valkey-}"; done ;;
+    valkey-*)
+        for file in "$programs"/valkey-*; do
+            ln -s "$file" "$programs/redis-${file##*/valkey-}"
+        done
+        ;;
     esac
     touch "$prefix/.complete"
 )
