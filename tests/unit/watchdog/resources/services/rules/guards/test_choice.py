@@ -337,3 +337,17 @@ def test_data_that_cannot_be_compared_is_not_called_older(has_match, admitted, e
         restarted(), live(), doubt=Doubt.GAP if has_match else Doubt.NO_MATCH, admitted={*admitted}
     )
     assert cause(candidates.objection(found, "a")) == expected
+
+
+def test_an_operator_is_asked_only_if_waiting_cannot_help():
+    def hold(*instances, admitted="", **changes):
+        return decision.hold(choice(*instances, admitted=admitted, doubt=Doubt.GAP, **changes))
+
+    why = hold(restarted(), live())
+    assert (cause(why), why.remedy.node) == ("NOT_COMPARABLE", "b")
+    assert not hold(restarted(state="starting"), live())
+    assert not hold(restarted(), live(), admitted="b")
+    assert not hold(restarted(), primary(), seat=ON_B)
+    assert not hold(restarted(), absent={"b": ABSENT_MS})
+    unread_rows = restarted(0, at(2, tables=1), newest=0)
+    assert not hold(unread_rows, unread_rows)
