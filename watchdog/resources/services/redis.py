@@ -284,7 +284,7 @@ class RedisServer:
         try:
             if "acl_user" in self._params:  # the default user may need no password
                 await self._log_in(connection)
-        except BaseException:
+        except (OSError, asyncio.CancelledError):
             connection.close()
             raise
         return connection
