@@ -1,6 +1,7 @@
 """Entry point of the process that manages services. Only the privileged guardian starts it."""
 
 import asyncio
+import logging
 import os
 import signal
 import socket
@@ -35,6 +36,8 @@ def main() -> int:
     def create(context: ManagerContext) -> ServiceRunner:
         loop = asyncio.get_running_loop()
         loop.add_signal_handler(signal.SIGCHLD, reap_orphans)
+        # asyncio warns if that reaps MariaDB's client first, whose exit code is not needed.
+        logging.getLogger("asyncio").setLevel(logging.ERROR)
         become_subreaper()
         if link is not None:
             loop.add_reader(link, _launcher_exited, link)
