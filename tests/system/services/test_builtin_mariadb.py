@@ -36,6 +36,7 @@ CARELESS = """
 [mariadbd]
 user = root
 datadir = {data}
+tmpdir = {data}
 server_id = {number}
 port = {port}
 bind_address = 127.0.1.{number}
@@ -128,7 +129,7 @@ def servers():
         subprocess.check_call(("mount", "-t", "tmpfs", "-o", "size=200m", "none", home))
         stack.callback(subprocess.check_call, ("umount", "--lazy", home))
         runner = stack.enter_context(asyncio.Runner())
-        install = f"mariadb-install-db {SMALL} --skip-test-db --datadir={home}/1"
+        install = f"mariadb-install-db {SMALL} --skip-test-db --datadir={home}/1 --tmpdir={home}"
         subprocess.run(install.split(), check=True, capture_output=True)
         shutil.copytree(home / "1", home / "2")
         certify(home / "1", "IP:127.0.1.1")

@@ -24,6 +24,7 @@ SETTINGS = """
 [mariadbd]
 user = root
 datadir = {data}
+tmpdir = {data}
 pid_file = /run/db.pid
 server_id = {number}
 log_bin = binlog
@@ -42,8 +43,8 @@ ROWS = "SELECT GROUP_CONCAT(i ORDER BY i) FROM t"
 def install(lab):
     first, second = (lab.file(name, "mysql") for name in MEMBERS)
     for words in ("mariadb-install-db {} --skip-test-db", "mariadbd {} --bootstrap"):
-        command = words.format(f"{SMALL} --datadir={first}").split()
-        subprocess.run(command, input=ACCOUNTS, check=True, capture_output=True)
+        command = words.format(f"{SMALL} --datadir={first} --tmpdir={first}").split()
+        subprocess.run(command, input=ACCOUNTS, check=True)
     shutil.copytree(first, second)
     for number, data in enumerate((first, second), 1):
         data.with_name("my.cnf").write_text(SETTINGS.format(data=data, number=number))
@@ -78,5 +79,6 @@ def test_mariadb_keeps_its_commits_in_a_switchover_a_crash_and_a_fallback():
         lab.cluster.heal(first)
         wait_complete(lab, first, second)
         lab.wait(lambda: sql(ROWS, second, "127.0.0.1") == "1,2,3,4")
-        assert not any("sesame" in lab.cluster.log(name) for name in MEMBERS)
+        for text in ("sesame", "Unknown child"):
+            assert not any(text in lab.cluster.log(name) for name in MEMBERS)
         lab.cluster.expect_one_holder()

@@ -64,6 +64,7 @@ class Mariadb:
         path, self.run = directory / "socket", run
         self.socket = str(path)
         own = f"--datadir={directory} --socket={path} --server-id={number} --port={self.port}"
+        own += f" --tmpdir={directory}"  # a starting server deletes all temporary tables there
         options = f"{SMALL} {REPLICATED} {own} --bind-address=127.0.0.1 --pid-file=pid"
         self.directory, self._options, self._stack = directory, options.split(), stack
         self._start()
@@ -140,7 +141,7 @@ def servers():
     with ExitStack() as stack:
         home = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         run = stack.enter_context(asyncio.Runner()).run
-        install = f"mariadb-install-db {SMALL} --datadir={home}/1"
+        install = f"mariadb-install-db {SMALL} --datadir={home}/1 --tmpdir={home}"
         subprocess.run(install.split(), check=True, capture_output=True)
         shutil.copytree(home / "1", home / "2")
         found = [Mariadb(home / str(number), number, stack, run) for number in (1, 2)]
