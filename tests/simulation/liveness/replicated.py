@@ -14,8 +14,7 @@ from watchdog.timing.instant import SECOND
 
 HUNG_S: Final = 36
 """The monitor's interval and timeout, a last query, and the time until the kill."""
-ABSENT_NS: Final = 30 * SECOND
-"""How long a restarted server waits for one that may be as recent."""
+PEER_MAY_SERVE: Final = "the peer of a pair is cut off, but answers for the VIP"
 WRITE_GAP_NS: Final = 2 * SECOND
 """The clients write at random times."""
 
@@ -104,3 +103,9 @@ class ReplicatedPairWorld(ReplicatedLivenessWorld, PairLivenessWorld):
         alone = PairLivenessWorld._draw_quorum(self)
         is_enough = self._has_data(alone) and (alone[0].is_serving or self.mix.two_node != "manual")
         return alone if is_enough and not self.mix.kinds else self.machines
+
+    def _accepted_wait(self) -> str:
+        holder = self.holder
+        if holder and self._is_reached(holder) and not any(map(holder.reaches, self.healthy)):
+            return PEER_MAY_SERVE
+        return super()._accepted_wait()
