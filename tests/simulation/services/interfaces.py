@@ -12,6 +12,7 @@ from tests.simulation.services.builtin import while_alive
 from watchdog.resources import process
 from watchdog.resources.agents import builtin
 from watchdog.resources.services import (
+    drivers,
     ocf_environment,
     redis_config,
     runner,
@@ -146,6 +147,7 @@ REPLACEMENTS: Final[tuple[tuple[Any, str, Any], ...]] = (
     (stamp_file, "last_modified", _last_modified),
     (stamp_file, "read_stopped", _read_stopped),
     (stamp_file, "extent_of", _extent_of),
+    (drivers, "closing", nullcontext),  # the model has only one session
     (builtin, "while_alive", while_alive),
     (redis_config, "read", lambda _: {}),
     (RedisServer, "trim_log", _nothing),

@@ -156,6 +156,16 @@ class SemiSyncMariadb(Mariadb):
 
     needed_to_commit = 2
 
+    def respond_to(self, statements: str) -> dict[str, str]:
+        waiting = len(self._waiting)
+        counters = {client.WAITING: waiting, client.CONNECTED: waiting}
+        counters[client.CONFIRMED] = len(self.data.written) - waiting
+        if statements in counters:
+            return {"Value": str(counters[statements])}
+        if statements.startswith(("SELECT @@max_connections", "SET GLOBAL max_connections")):
+            return {"most": "1"}
+        return super().respond_to(statements)
+
     def make_read_only(self) -> None:
         super().make_read_only()
         self._waiting = ()

@@ -24,6 +24,7 @@ from tests.system.services.test_replicated_servers import (
     wait_for_socket,
 )
 from watchdog.plan.services import ServicePlan
+from watchdog.resources.services.drivers import is_silent
 from watchdog.resources.services.mariadb import MariadbServer
 from watchdog.resources.services.mariadb_driver import MariadbDriver
 from watchdog.resources.services.mariadb_session import literal
@@ -320,3 +321,17 @@ def test_a_full_disk_is_found_before_any_commit_hangs(pair):
         os.posix_fallocate(ballast.fileno(), 0, free - 100_000)
         assert [x.health() for x in pair] == [Health.CANNOT_PERSIST] * 2
     assert primary.health() is Health.SERVING
+
+
+def test_a_second_connection_tells_a_frozen_server_from_one_that_waits(pair):
+    one = pair[0]
+    with one.session("LOCK TABLE test.t WRITE; DO SLEEP(600)", "User sleep"):
+        with running(*one.client, "SET GLOBAL read_only = ON"):
+            until("the wait", lambda: one.sql(WAITING.format("%lock")), WAIT_S)
+            assert not one.run(is_silent(one.plan, WAIT_S))
+        one.sql("KILL USER app")
+    one.process.send_signal(signal.SIGSTOP)
+    os.waitid(os.P_PID, one.process.pid, os.WSTOPPED)
+    found = one.run(is_silent(one.plan, 0.3))
+    one.process.send_signal(signal.SIGCONT)
+    assert found

@@ -49,7 +49,7 @@ class Bench:
         self, tasks: asyncio.TaskGroup, died: Callable[[str], None], **more: Any
     ) -> ServiceWorker:
         """A new worker. `more`: options of the service."""
-        plan = ServicePlan("app", "app", "ocf", str(self.file), **more)
+        plan = ServicePlan("app", "app", **{"kind": "ocf", "target": str(self.file), **more})
         context, groups = AgentContext("a", {}, str(self.directory)), self.groups
         return ServiceWorker(
             plan, context, groups, UnitDropIns(groups), LogWriter("a", "runner"), tasks, died
@@ -377,3 +377,13 @@ def test_an_ocf_agent_that_waits_for_a_dead_redis_is_not_awaited(bench: Bench, v
     jobs = [AgentJob("start"), AgentJob("promote", 1)][: 1 + (verb == "promote")]
     options = {f"{verb}_timeout_ms": 3_600_000, "pid_file": str(bench.directory / "pid")}
     assert bench.run(*jobs, where="promoted", **options)[-1] == "failed"
+
+
+def test_a_builtin_server_that_freezes_during_its_start_is_killed(bench: Bench) -> None:
+    put_script(bench.file, "kill -STOP $$")
+    params = {"bin": str(bench.file), "config": "/dev/null", "user": "root"}
+    params["rundir"] = str(bench.directory)
+    options = {"kind": "builtin", "target": "redis", "where": "promoted", "hung_ms": 500}
+    options |= {"start_timeout_ms": 3_600_000, "stop_timeout_ms": 3_600_000}
+    states = bench.run(AgentJob("start"), LATE_STOP, params=params, **options)
+    assert states == ["failed", "stopped"]

@@ -1,5 +1,7 @@
 """Creates the client of a service's server, and the built-in agent's driver that shares it."""
 
+import asyncio
+from contextlib import closing
 from pathlib import Path
 
 from watchdog.plan.services import ServicePlan
@@ -10,6 +12,7 @@ from watchdog.resources.services.mariadb import MariadbServer
 from watchdog.resources.services.mariadb_driver import MariadbDriver
 from watchdog.resources.services.redis import RedisServer
 from watchdog.resources.services.redis_driver import RedisDriver
+from watchdog.resources.services.rules.health import Health, health_of
 
 Client = RedisServer | MariadbServer
 
@@ -35,3 +38,16 @@ def driver_of(plan: ServicePlan, client: Client | None) -> Driver | None:
         return RedisDriver(plan, client)
 
     return MariadbDriver(plan, client)
+
+
+async def is_silent(plan: ServicePlan, timeout_s: float) -> bool:
+    """Return True if the server neither answers nor refuses a new connection."""
+    client = RedisServer(plan) if plan.is_redis else MariadbServer(plan)
+    question = client.fields if isinstance(client, RedisServer) else client.has_position
+    try:
+        with closing(client):
+            async with asyncio.timeout(timeout_s):
+                await question()
+    except OSError as error:
+        return health_of(error) is Health.SILENT
+    return False

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Final
 
 from watchdog.log.writer import LogWriter
-from watchdog.resources.services import server_probes
+from watchdog.resources.services import drivers, server_probes
 from watchdog.resources.services.rules import events, health_report, judgement
 from watchdog.resources.services.rules.health import Health, Verdict, Vitals, health_of
 from watchdog.resources.services.rules.planner import ServicePlanner
@@ -17,6 +17,7 @@ from watchdog.timing import clock
 
 PERIOD_MS: Final = 1_000
 DISK_PERIOD_MS: Final = 2_000
+GREETING_S: Final = 10
 
 
 class HealthWatch:
@@ -38,6 +39,10 @@ class HealthWatch:
         self._question = question
         self._answer, self._answered_ms = Health.UNKNOWN, 0
         self._asked_ms: int | None = None
+        self._greeted_ms: int | None = None
+        """Since when a second connection has had no answer."""
+        self._alive_ms = 0
+        """When one last had an answer."""
         self._disk_test_ms: int | None = None
         self._is_disk_unwritable = self._is_working = False
         self._process: tuple[int, procfs.ProcStat | None] = 0, None
@@ -53,6 +58,21 @@ class HealthWatch:
                 self._disk_test_ms = clock.now_ms()
                 found = await asyncio.to_thread(server_probes.is_unwritable, path)
                 self._is_disk_unwritable, self._disk_test_ms = found, None
+
+    async def watch_jobs(self) -> None:
+        """Tell a slow job from a frozen server. A statement that waits for a lock is silent too."""
+        while True:
+            job = self._service.job
+            await asyncio.sleep(judgement.notice_ms(self._service.plan) / 3 / 1000)
+            while judgement.is_occupied(self._service) and self._service.job is job:
+                self._greeted_ms = self._greeted_ms or clock.now_ms()
+                if await drivers.is_silent(self._service.plan, GREETING_S):
+                    await asyncio.sleep(PERIOD_MS / 1000)
+                    continue
+                self._alive_ms, job = clock.now_ms(), None
+                if self._answer is Health.SILENT:
+                    self._answer = Health.UNKNOWN
+            self._greeted_ms = None
 
     @property
     def is_due(self) -> bool:
@@ -140,9 +160,10 @@ class HealthWatch:
         return outcome
 
     def _findings(self, now: int) -> judgement.Findings:
+        greeted_ms = self._greeted_ms if judgement.is_occupied(self._service) else None
         return judgement.Findings(
             self._answer,
-            now - (self._asked_ms or now),
+            now - max(min(self._asked_ms or now, greeted_ms or now), self._alive_ms),
             now - max(self._disk_test_ms or now, self._advanced_ms),
             self._is_disk_unwritable,
             self._is_working,
@@ -151,7 +172,7 @@ class HealthWatch:
 
     def _read_process(self, pid: int, now: int) -> None:
         read_ms, before = self._process
-        if not (pid and (self._asked_ms or self._answer is Health.SILENT)):
+        if not (pid and (self._asked_ms or self._greeted_ms or self._answer is Health.SILENT)):
             self._process, self._is_working = (0, None), False
         elif now - read_ms >= PERIOD_MS:
             self._process = now, procfs.stat(pid)

@@ -115,6 +115,8 @@ class ReplicationWatch:
             tasks.create_task(self._stamps.run())  # a slow disk must not delay the samples
             tasks.create_task(self._keep_checksum())
             tasks.create_task(self.health.run())
+            if self._service.plan.is_builtin:
+                tasks.create_task(self.health.watch_jobs())
             if self._fallback:
                 tasks.create_task(self._fallback.run())
             await self._keep_polling()
@@ -244,7 +246,7 @@ class ReplicationWatch:
             return "failed", why
         state, why = await self.health.execute(job, run, self._ask_health)
         await self._stamps.after(state)
-        if (self._service.state, state) == ("promoted", "failed"):
+        if state == "failed" and self._was_primary:
             if await self._is_silent() and self._has_other_copy:
                 self._apply(events.StopLimited(HUNG_STOP_MS))
         elif state in ("running", "promoted") or (job.verb, state) == ("monitor", "failed"):
@@ -314,6 +316,13 @@ class ReplicationWatch:
         except TimeoutError:
             return True
         return self._service.is_measured and not self._service.replication.is_known
+
+    @property
+    def _was_primary(self) -> bool:
+        """With a `hang_timeout`, this includes a server that an earlier runner has promoted."""
+        service = self._service
+        is_inherited = service.state == "unknown" and service.epoch > 0
+        return service.state == "promoted" or (is_inherited and service.plan.hang_timeout_ms > 0)
 
     @property
     def _has_other_copy(self) -> bool:

@@ -39,6 +39,14 @@ def is_working(before: procfs.ProcStat | None, after: procfs.ProcStat | None) ->
     return is_starved or used_ms >= WORKING_CPU_MS or (after.state == "D" and used_ms > 0)
 
 
+def is_frozen(cgroup: str) -> bool:
+    """Return True if a signal or the freezer has suspended a process in `cgroup`."""
+    pids = procfs.read_all(f"{cgroup}/cgroup.procs").split()
+    if pids and b"frozen 1" in procfs.read_all(f"{cgroup}/cgroup.events"):
+        return True
+    return any((stat := procfs.stat(int(pid))) and stat.state == "T" for pid in pids)
+
+
 def are_dying(cgroups: Iterable[str]) -> bool:
     """Return True if `cgroups` have threads, and each is exiting or has SIGKILL pending.
 

@@ -29,6 +29,7 @@ from watchdog.resources.agents.calls import (
 )
 from watchdog.resources.agents.running import wait_for_exit
 from watchdog.resources.agents.systemd import UnitStatus
+from watchdog.resources.services import server_probes
 from watchdog.resources.services.drivers import client_of, driver_of
 from watchdog.resources.services.rules.outside_restart import (
     OutsideEvidence,
@@ -266,10 +267,7 @@ class ServiceWorker:
             self.tracker.unwatch()
             if job.verb == "stop":
                 return await self._stop(job.epoch, pid, is_up=is_up, limit_ms=job.kill_after_ms)
-            is_fragile = job.verb == "demote" or self._plan.lag_unit
-            if is_fragile and not self._plan.is_builtin and (pid or job.verb == "start"):
-                return await self._change_role_unless_dead(job, pid)
-            return await self._change_role(job)
+            return await self._change_role_watched(job, pid)
         except OSError as error:
             return "stop_failed" if job.verb == "stop" else "failed", f"{job.verb}: {error}"
 
@@ -470,6 +468,35 @@ class ServiceWorker:
 
     def _is_under_test(self) -> bool:
         return any(map(agent_files.is_under_test, (self._plan.name, *self.partners)))
+
+    async def _change_role_watched(self, job: AgentJob, pid: int) -> Outcome:
+        plan, is_start = self._plan, job.verb == "start"
+        if plan.is_builtin:
+            return await (self._start_unless_frozen(job) if is_start else self._change_role(job))
+        if (job.verb == "demote" or plan.lag_unit) and (pid or is_start):
+            return await self._change_role_unless_dead(job, pid)
+        return await self._change_role(job)
+
+    async def _start_unless_frozen(self, job: AgentJob) -> Outcome:
+        """Kill a server that stays suspended. Silence proves nothing during crash recovery."""
+
+        async def watch() -> None:
+            frozen_s = 0.0
+            while frozen_s < self._plan.hang_timeout_ms / 1000:
+                await asyncio.sleep(PAUSE_MAX_S)
+                is_frozen = any(map(server_probes.is_frozen, self.tracker.cgroups()))
+                frozen_s = frozen_s + PAUSE_MAX_S if is_frozen and not self.outside.is_paused else 0
+            limit.reschedule(0)
+
+        watching = self._tasks.create_task(watch())
+        try:
+            async with asyncio.timeout(None) as limit:
+                return await self._change_role(job)
+        except TimeoutError:
+            self.tracker.kill(self.tracker.cgroups())
+            return "failed", "start: its process is frozen"
+        finally:
+            watching.cancel()
 
     async def _change_role_unless_dead(self, job: AgentJob, pid: int) -> Outcome:
         """Give up if the service dies: an OCF agent may wait for it until the timeout.

@@ -17,7 +17,7 @@ from watchdog.resources.services.rules.state import AgentJob, ServiceState
 
 NOTICE_MAX_MS: Final = 5_000
 REPLICA_HANG_MS: Final = 30_000
-"""No client gains from the earlier restart of a replica."""
+"""Unless writes wait for it. A restart can lose the last writes of a primary that has failed."""
 POSTPONED_MAX_MS: Final = 300_000
 """A deadlocked server can look busy, and servers that all hang may need a restart."""
 HANDOVER_MS: Final = CONFIRM_MS + CATCH_UP_MS - 1_000
@@ -49,11 +49,19 @@ class Others(NamedTuple):
     """Such a replica has received all that this server is known to have sent."""
     are_stalled: bool = False
     """Some hang too, and none could take over."""
+    awaits_replica: bool = False
+    """The primary holds or refuses writes until a replica confirms them."""
 
 
 def notice_ms(plan: ServicePlan) -> int:
     """Return when a wait counts as a symptom: in time for a primary to learn of a shared stall."""
     return min(plan.hang_timeout_ms // 3, NOTICE_MAX_MS) or NOTICE_MAX_MS
+
+
+def is_occupied(service: ServiceState) -> bool:
+    """Return True if a built-in agent may hold the kept connection, so that another is needed."""
+    verb = service.job.verb if service.job else ""
+    return service.plan.is_builtin and verb in ("promote", "demote", "follow")
 
 
 def health_in(sent: ServicesPayload, name: str) -> Health:
@@ -75,6 +83,7 @@ def others_of(
         bool(successors),
         sent.is_known and any(x and x.is_known and not x.lacks(sent.received) for x in samples),
         not successors and any(x.is_hung for x in healths.values()),
+        Health.AWAITS_REPLICA in healths.values(),
     )
 
 
@@ -119,7 +128,8 @@ def _verdict(service: ServiceState, health: Health, found: Findings, others: Oth
     may_wait = service.vitals.lasted_ms < POSTPONED_MAX_MS
     if not (health.is_hung or health is Health.CANNOT_PERSIST):
         return Verdict.MOVE_IS_FUTILE
-    if health.is_hung and (service.is_changing or not service.plan.hang_timeout_ms):
+    is_unobserved = service.is_changing and not is_occupied(service)
+    if health.is_hung and (is_unobserved or not service.plan.hang_timeout_ms):
         return Verdict.AGENT_DECIDES
     if health is not Health.SILENT:  # a restart cures no disk
         return Verdict.COUNTING if is_replaceable else Verdict.NO_SUCCESSOR
@@ -132,7 +142,8 @@ def _verdict(service: ServiceState, health: Health, found: Findings, others: Oth
 
 def _when_due(service: ServiceState, health: Health, counted_ms: int, others: Others) -> Verdict:
     if health.is_hung:
-        least_ms = 0 if service.state == "promoted" else REPLICA_HANG_MS
+        is_needed = service.is_active or others.awaits_replica
+        least_ms = 0 if is_needed else REPLICA_HANG_MS
         is_due = counted_ms >= max(service.plan.hang_timeout_ms, least_ms)
     else:
         is_due = counted_ms >= HANDOVER_MS and others.has_every_write and not service.is_changing

@@ -40,6 +40,7 @@ FATES = {
     "the only copy": (REDIS, SILENT._replace(is_logged=False), Others(), Verdict.ONLY_COPY),
     "no hang_timeout": (OCF, SILENT, READY, Verdict.AGENT_DECIDES),
     "frozen replica": (REPLICA, SILENT, READY, 30),
+    "frozen replica that writes wait for": (REPLICA, SILENT, Others(awaits_replica=True), 6),
     "overload": (REDIS, SILENT._replace(is_working=True), READY, 308),
     "shared stall": (REDIS, SILENT, Others(are_stalled=True), 308),
     "hung disk": (MARIADB, STALLED, READY, 6),
