@@ -4,18 +4,20 @@ Findings are only warnings: a node whose server is broken must still start, and 
 """
 
 import asyncio
-from collections.abc import Iterator, Mapping
+import os
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from watchdog.config.errors import OptionProblem
 from watchdog.plan.services import ServicePlan
-from watchdog.resources.agents import calls, running, server_unit
+from watchdog.resources.agents import agent_files, calls, running, server_unit
 from watchdog.resources.agents.agent import SYSTEMD
 from watchdog.resources.agents.engines import ENGINES
 from watchdog.resources.agents.server_process import account_of
 from watchdog.resources.agents.systemd import ShownUnit
 from watchdog.resources.services.drivers import client_of, driver_of
 
+UNIT_DIRECTORIES: Final = [f"/{x}/systemd/system" for x in ("etc", "run", "usr/lib", "lib")]
 IMPLIED_FILES: Final = ("/etc/my.cnf", "/etc/mysql/my.cnf")
 """The configuration files that a unit's server reads without an argument."""
 
@@ -24,13 +26,28 @@ def default_unit(engine: str, params: Mapping[str, str]) -> str:
     """Return the distribution's unit; "" if there is none, or if it runs another `config`."""
     if not SYSTEMD.is_dir():
         return ""
-    first, *others = ENGINES[engine].units
-    shown = asyncio.run(running.run(calls.systemctl("show", first, calls.META_DATA_MS, others)))
-    for unit in map(ShownUnit, shown.output.split("\n\n")):
-        files = None, *IMPLIED_FILES, *(word.rpartition("=")[2] for word in unit.start_words)
-        if unit.properties.get("LoadState") == "loaded" and params.get("config") in files:
-            return unit.name
+    for name, words in _installed(ENGINES[engine].units):
+        if params.get("config") in (None, *IMPLIED_FILES, *(x.rpartition("=")[2] for x in words)):
+            return name
     return ""
+
+
+def _installed(units: Sequence[str]) -> Iterator[tuple[str, Sequence[str]]]:
+    """Yield each unit that can be started, with the words of its command.
+
+    If systemd does not answer, its files do. Otherwise the server would be started beside its unit.
+    """
+    call = calls.systemctl("show", units[0], calls.META_DATA_MS, units[1:])
+    shown = asyncio.run(running.run(call))
+    if not (shown.code or shown.error):
+        for unit in map(ShownUnit, shown.output.split("\n\n")):
+            if unit.properties.get("LoadState") == "loaded":
+                yield unit.name, unit.start_words
+        return
+    for name in units:
+        file = next(filter(os.path.exists, (f"{x}/{name}" for x in UNIT_DIRECTORIES)), "")
+        if command := server_unit.command_in([agent_files.text_of(file)]):
+            yield name, command.split()
 
 
 def builtin_warnings(plan: ServicePlan) -> Iterator[OptionProblem]:

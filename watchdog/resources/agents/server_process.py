@@ -152,8 +152,13 @@ def _prepare(launch: Launch) -> tuple[str, ...]:
     for directory in map(Path, launch.directories):
         with contextlib.suppress(FileExistsError):
             directory.mkdir(parents=True)
-            directory.chmod(0o755)
-            os.chown(directory, user.pw_uid, user.pw_gid, follow_symlinks=False)
+            # The server's user may own the parent, and replace the directory with a link.
+            descriptor = os.open(directory, os.O_DIRECTORY | os.O_NOFOLLOW)
+            try:
+                os.fchmod(descriptor, 0o755)
+                os.fchown(descriptor, user.pw_uid, user.pw_gid)
+            finally:
+                os.close(descriptor)
     if user.pw_uid == os.geteuid():
         return ()
     return "setpriv", f"--reuid={user.pw_uid}", f"--regid={user.pw_gid}", "--init-groups", "--"

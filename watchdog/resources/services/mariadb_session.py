@@ -17,10 +17,10 @@ from typing import Final
 from lifecheck.probes import outcomes
 from watchdog.plan.services import ServicePlan
 from watchdog.resources.agents.calls import ENVIRONMENT
+from watchdog.resources.services import password_file
 from watchdog.resources.services.rules.health import Health, NotServingError
 
 MARIADB_REPLY_SIZE_MAX: Final = 1 << 20
-PASSWORD_LINE_MAX: Final = 1024
 END: Final = b"end_of_reply\n1\n"
 ERROR: Final = re.compile(r"^ERROR (\d{1,5})\b", re.MULTILINE)
 CANNOT_CONNECT: Final = 2002
@@ -114,6 +114,7 @@ class MariadbSession:
             *("--no-defaults", "--batch", "--unbuffered", "--skip-reconnect"),
             *(BUILTIN_OPTIONS if is_builtin else ()),
             "--binary-mode",  # disables client commands such as `system`
+            "--local-infile=0",  # or the server could ask for any file that root can read
             "--delimiter=//",
             f"--init-command=SET sql_mode = '', autocommit = 1{UNLOGGED if is_builtin else ''}",
             f"--socket={params.get('socket') or await asyncio.to_thread(_default_socket)}",
@@ -137,11 +138,7 @@ def password_of(params: Mapping[str, str], account: str) -> str:
         return params.get(name, "")
     if name in params:
         raise OSError(f"set either {name} or {name}_file")
-    try:
-        with Path(path).open(encoding="utf-8", errors="replace") as file:
-            password = file.readline(PASSWORD_LINE_MAX).removesuffix("\n")
-    except OSError as error:  # a FileNotFoundError would be taken for that of the socket
-        raise OSError(f"cannot read {name}_file: {error.strerror}") from None
+    password = password_file.first_line(f"{name}_file", path).decode(errors="replace")
     if not password or {"\0", "\ufffd"} & set(password):
         raise OSError(f"the first line of {name}_file must be the password, in UTF-8")
     return password

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from watchdog.plan.services import ServicePlan
-from watchdog.resources.services import redis_config, redis_log
+from watchdog.resources.services import password_file, redis_config, redis_log
 from watchdog.resources.services.redis_connection import READ_SIZE, RedisConnection
 from watchdog.resources.services.rules import durability
 from watchdog.resources.services.rules.health import Health, NotServingError
@@ -299,10 +299,10 @@ class RedisServer:
     async def _password(self) -> bytes:
         try:
             if path := self._params.get("password_file"):
-                return (await asyncio.to_thread(Path(path).read_bytes)).rstrip(b"\r\n")
+                return await asyncio.to_thread(password_file.first_line, "password_file", path)
             return os.fsencode((await self.config()).get("requirepass", ""))
         except OSError as error:
-            raise PermissionError(f"cannot read the password of Redis: {error}") from None
+            raise PermissionError(f"cannot log in to Redis: {error}") from None
 
     async def _log_in(self, connection: RedisConnection) -> None:
         user = self._params.get("acl_user", "")

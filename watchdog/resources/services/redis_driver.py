@@ -12,7 +12,7 @@ from typing import Final
 from watchdog.plan.services import ServicePlan
 from watchdog.resources.agents.calls import CloneEvent
 from watchdog.resources.agents.driver import Launch, Role
-from watchdog.resources.services import redis_config
+from watchdog.resources.services import password_file, redis_config
 from watchdog.resources.services.redis import NO_SOURCE, RedisServer
 from watchdog.resources.services.rules.health import Health, NotServingError
 from watchdog.timing import clock
@@ -35,6 +35,8 @@ class RedisDriver:
         config = redis_config.read(paths.config)
         if why := _objection(config):
             raise OSError(f"{paths.config} {why}")
+        if file := self._plan.params.get("password_file"):
+            password_file.first_line("password_file", file)
         options = ["--replicaof", *NO_SOURCE, "--replica-read-only", "yes"]
         if not config.get("unixsocket"):
             options += "--unixsocket", paths.socket, "--unixsocketperm", "700"

@@ -2,7 +2,9 @@
 
 from tests.integration.watchdog.config.local.test_agents import planned
 from tests.unit.watchdog.config.samples import GOOD, loaded
+from watchdog.config.local import builtin_agents
 from watchdog.config.local.agents import service_problems, service_warnings
+from watchdog.resources.agents.calls import AgentCall
 
 REDIS = GOOD + '[service.db]\nagent = "builtin:redis"\n'
 
@@ -25,3 +27,16 @@ def test_a_missing_server_is_reported_but_lets_the_daemon_start(tmp_path):
     assert [*service_problems(config, "alpha"), *service_warnings(config, "gamma")] == []
     (warning,) = service_warnings(config, "alpha")
     assert "/absent" in warning.why
+
+
+def test_the_unit_is_found_although_systemd_does_not_answer(tmp_path, monkeypatch):
+    failing = AgentCall(("/bin/false",), {}, 60_000)
+    monkeypatch.setattr(builtin_agents.calls, "systemctl", lambda *_: failing)
+    monkeypatch.setattr(builtin_agents, "SYSTEMD", tmp_path)
+    monkeypatch.setattr(builtin_agents, "UNIT_DIRECTORIES", [tmp_path])
+    (tmp_path / "redis-server.service").symlink_to("/dev/null")
+    (tmp_path / "valkey.service").write_text("ExecStart=/usr/bin/valkey-server /etc/kv.conf\n")
+    params = {}, {"config": "/etc/kv.conf"}, {"config": "/etc/other.conf"}
+    assert [builtin_agents.default_unit("redis", x) for x in params] == ["valkey.service"] * 2 + [
+        ""
+    ]
