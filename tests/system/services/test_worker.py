@@ -92,20 +92,21 @@ def test_a_stuck_server_is_killed_long_before_its_stop_timeout(bench: Bench, lim
 
 
 @pytest.mark.parametrize(
-    ("options", "states"),
+    ("options", "limit_ms", "states"),
     [
-        ({"hung_ms": 5_000}, ["stopped", "stopped", "failed"]),
-        ({"hung_ms": 5_000, "shared_storage": True}, ["stop_failed"]),
-        ({}, ["stop_failed"]),
+        ({"hung_ms": 5_000}, 0, ["stopped", "stopped", "failed", "stopped"]),
+        ({"hung_ms": 5_000}, None, ["stopped"]),
+        ({"hung_ms": 5_000, "shared_storage": True}, 0, ["stop_failed"]),
+        ({}, 0, ["stop_failed"]),
     ],
 )
 def test_a_killed_server_that_waits_for_its_own_disk_counts_as_stopped(
-    bench, monkeypatch, options, states
+    bench, monkeypatch, options, limit_ms, states
 ):
     monkeypatch.setattr("watchdog.resources.services.worker.EXIT_MS", 0)
     blocked = "until grep -q percpu_rwsem /proc/$!/wchan; do sleep 0.01; done"
     bench.agent(f"setsid touch disk/file > /dev/null 2>&1 & {blocked}")
-    jobs = AgentJob("stop", 1, kill_after_ms=0), AgentJob("monitor"), START
+    jobs = AgentJob("stop", 1, kill_after_ms=limit_ms), AgentJob("monitor"), START, AgentJob("stop")
     disk = Disk(bench.directory / "image", bench.directory / "disk")
     try:
         disk.make()

@@ -577,8 +577,8 @@ class ServiceWorker:
         else:
             self._call_cgroup = groups.stopping(plan.name)
             service_groups.make(self._call_cgroup)
-        if limit_ms is not None:
-            await self._end_within(limit_ms, cgroups)
+        if limit_ms is not None or self.tracker.is_dying():
+            await self._end_within(limit_ms or 0, cgroups)
             if self.tracker.is_dying():  # the agent would wait for it
                 self.tracker.on_stopped()
                 return "stopped", ""
@@ -612,9 +612,15 @@ class ServiceWorker:
                 self._start_failed_harmlessly = False
                 return "stopped", ""
             left = f"monitor reports {found.text if found.is_hard else found.state}"
-        if plan.where != "everywhere":
+        return self._after_unconfirmed_stop(f"after SIGKILL, {left}; stop: {stop.text}")
+
+    def _after_unconfirmed_stop(self, why: str) -> Outcome:
+        if self.tracker.is_dying():
+            self.tracker.on_stopped()
+            return "stopped", ""
+        if self._plan.where != "everywhere":
             self.tracker.on_stop_failed()
-        return "stop_failed", f"after SIGKILL, {left}; stop: {stop.text}"
+        return "stop_failed", why
 
     async def _end_within(self, limit_ms: int, cgroups: list[str]) -> None:
         """Kill a stuck server unless it stops in time. The regular stop then only cleans up."""
