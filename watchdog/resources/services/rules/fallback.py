@@ -15,6 +15,8 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Final, NamedTuple, assert_never
 
+from watchdog.resources.services.rules.health import Health
+from watchdog.resources.services.rules.judgement import health_in
 from watchdog.resources.services.rules.payload import ElectionState, ServicesPayload
 from watchdog.resources.services.rules.state import PeerDisks, Position, ServiceState
 
@@ -186,7 +188,9 @@ def _is_lost(stall: Stall | None, reading: CommitReading, facts: Facts) -> bool:
     election = facts.election
     if not (stall and facts.is_agreed and election.has_quorum and len(election.servers) <= 2):
         return False
-    limit_ms = STALL_MS if facts.running else LOST_MS if reading.has_link else 0
+    healths = (health_in(x, facts.service.plan.name) for x in facts.running)
+    may_confirm = any(x is not Health.CANNOT_PERSIST for x in healths)
+    limit_ms = STALL_MS if may_confirm else LOST_MS if reading.has_link else 0
     return facts.now - stall.since_ms >= limit_ms
 
 

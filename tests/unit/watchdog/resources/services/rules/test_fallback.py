@@ -83,6 +83,15 @@ def test_the_replica_is_excluded_only_if_it_holds_up_commits(phase, reading, kno
     assert (after(phase, reading, known) == Excluding()) == is_lost
 
 
+@pytest.mark.parametrize(("health", "is_lost"), [("cannot_persist", True), ("silent", False)])
+def test_a_replica_with_a_full_disk_gets_no_time_to_connect(health, is_lost):
+    known = facts()
+    replica, witness = known.election.peers
+    replica = replica._replace(payload=replica.payload._replace(health={"db": health}))
+    known = known._replace(election=known.election._replace(peers=(replica, witness)))
+    assert (after(Synchronous(), UNLINKED, known) == Excluding()) == is_lost
+
+
 @pytest.mark.parametrize("phase", [Unread(), Synchronous(), Confirming(MARK)])
 def test_a_server_that_is_found_not_waiting_has_an_outdated_replica(phase):
     assert after(phase, OFF, facts()) == Excluding()
