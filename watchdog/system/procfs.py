@@ -71,6 +71,11 @@ def read_all(path: str) -> bytes:
     return b""
 
 
+def completed_writes(device: int) -> list[bytes]:
+    """Return a block device's count of completed writes; [] for NFS, ZFS or Btrfs."""
+    return read(f"{DEVICES}/{os.major(device)}:{os.minor(device)}/stat", 256).split()[4:5]
+
+
 def find_cgroup_mount(mountinfo: str) -> str:
     """Return the cgroup2 mount point in the text of /proc/self/mountinfo, or ""."""
     for line in mountinfo.splitlines():
@@ -265,6 +270,7 @@ def mounts(*kinds: str) -> Iterator[tuple[str, str]]:
             yield left.split(" ")[4].replace("\\040", " "), options
 
 
+DEVICES: Final = "/sys/dev/block"
 CPU_STAT: Final = "/proc/stat"
 CPU_STAT_SIZE_MAX: Final = 1 << 17
 """Bytes to read from /proc/stat. The CPU rows come first, and fit even on the largest hosts."""

@@ -141,6 +141,7 @@ REPLACEMENTS: Final[tuple[tuple[Any, str, Any], ...]] = (
         _stub(run=_nothing, refresh=bool, around=lambda *_, **__: nullcontext()),
     ),
     (ocf_environment, "ToolFiles", lambda _: local_machine().attributes),
+    (server_probes, "device_of", lambda _: 0),
     (server_probes, "is_unwritable", lambda _: local_machine().server.is_disk_full),
     (stamp_file, "read", _read_stamp),
     (stamp_file, "write", _write_stamp),

@@ -16,6 +16,8 @@ from watchdog.system import procfs
 from watchdog.timing import clock
 
 PERIOD_MS: Final = 1_000
+FLUSHED_MS: Final = 4_000
+"""A disk that holds up a commit shows a symptom within this time, which is below `LAG_MAX_MS`."""
 DISK_PERIOD_MS: Final = 2_000
 GREETING_S: Final = 10
 
@@ -33,6 +35,8 @@ class HealthWatch:
     ) -> None:
         self.directory: Path | None = None
         """Where the server has its data."""
+        self.log_directory: Path | None = None
+        """Where MariaDB has its binary log."""
         self.is_logged = not service.plan.is_redis
         self._name, self._planner, self._log, self._wake = service.plan.name, planner, log, wake
         self._removed = ServiceState(service.plan)
@@ -47,8 +51,12 @@ class HealthWatch:
         self._is_disk_unwritable = self._is_working = False
         self._process: tuple[int, procfs.ProcStat | None] = 0, None
         self._positions: tuple[Position | None, Position | None] = None, None
-        """The last two different positions of the local primary."""
+        """The last position of the local primary that has reached its disk, and the latest."""
         self._advanced_ms = 0
+        self._device = 0
+        self._writes: list[bytes] = []
+        self._written_ms = 0
+        """When `_device` last completed another write while the test waited."""
 
     async def run(self) -> None:
         """Test the disk. A slow one must not delay the questions."""
@@ -56,7 +64,7 @@ class HealthWatch:
             await asyncio.sleep(min(DISK_PERIOD_MS, judgement.notice_ms(self._service.plan)) / 1000)
             if (path := self.directory) and self._service.is_up and self.is_logged:
                 self._disk_test_ms = clock.now_ms()
-                found = await asyncio.to_thread(server_probes.is_unwritable, path)
+                found = await asyncio.to_thread(self._is_unwritable, path)
                 self._is_disk_unwritable, self._disk_test_ms = found, None
 
     async def watch_jobs(self) -> None:
@@ -89,8 +97,9 @@ class HealthWatch:
             answer = health_of(error)
         finally:
             self._asked_ms = None
-        if answer is Health.NOT_LISTENING and answer is not self._answer:
-            self._planner.apply(self._name, events.Signal.MONITOR_DUE)  # its pid may be unknown
+        if answer in (Health.NOT_LISTENING, Health.UNKNOWN) and answer is not self._answer:
+            # Only the agent can tell now, and the replicas of an unread primary soon stop counting.
+            self._planner.apply(self._name, events.Signal.MONITOR_DUE)
         self._answer, self._answered_ms = answer, clock.now_ms()
         return answer
 
@@ -101,8 +110,10 @@ class HealthWatch:
             self._positions = None, None
         elif position != self._positions[1]:
             self._positions, self._advanced_ms = (self._positions[1], position), now
-        is_slow = self._findings(now).disk_wait_ms >= PERIOD_MS
+        is_slow = self._disk_wait_ms(now) >= PERIOD_MS
         is_stuck = is_slow or service.vitals.health is Health.CANNOT_PERSIST
+        if not is_stuck and now - self._advanced_ms >= FLUSHED_MS:
+            self._positions = self._positions[1], self._positions[1]
         return self._positions[0] if is_stuck else None
 
     def step(self, pid: int) -> None:
@@ -115,6 +126,7 @@ class HealthWatch:
             return
         if service.replication.is_known:
             self.is_logged = not service.replication.is_volatile
+        self._read_device(now)
         self._read_process(pid, now)
         found, is_paused = self._findings(now), planner.election.is_paused
         is_ill = judgement.health_of(service, found).is_symptom
@@ -141,7 +153,7 @@ class HealthWatch:
 
         A job that must establish the role is repeated instead. `refresh` calls `ask`.
         """
-        began_ms, has_failed = clock.now_ms(), False
+        began_ms, earlier = clock.now_ms(), None
         while (outcome := await run())[0] == "failed" and judgement.may_excuse(self._service, job):
             try:
                 await asyncio.wait_for(refresh(), PERIOD_MS / 1000)
@@ -149,14 +161,15 @@ class HealthWatch:
             except TimeoutError:
                 health = Health.SILENT
             service, took_ms = self._service, clock.now_ms() - began_ms
-            match judgement.after_failure(service, job, health, took_ms, is_repeated=has_failed):
+            is_repeated = health is earlier
+            match judgement.after_failure(service, job, health, took_ms, is_repeated=is_repeated):
                 case judgement.Failure.COUNTS:
                     break
                 case judgement.Failure.IGNORED:
                     return "promoted" if service.state == "promoted" else "running", ""
                 case judgement.Failure.RETRIED:
-                    await asyncio.sleep(PERIOD_MS / 1000 if has_failed else 0)
-            has_failed = True
+                    await asyncio.sleep(PERIOD_MS / 1000 if earlier else 0)
+            earlier = health
         return outcome
 
     def _findings(self, now: int) -> judgement.Findings:
@@ -164,11 +177,31 @@ class HealthWatch:
         return judgement.Findings(
             self._answer,
             now - max(min(self._asked_ms or now, greeted_ms or now), self._alive_ms),
-            now - max(self._disk_test_ms or now, self._advanced_ms),
+            min(self._disk_wait_ms(now), now - self._written_ms),
             self._is_disk_unwritable,
             self._is_working,
             self.is_logged,
         )
+
+    def _is_unwritable(self, data: Path) -> bool:
+        """Runs in a thread."""
+        for directory in dict.fromkeys((data, self.log_directory or data)):
+            self._device = 0
+            self._device = server_probes.device_of(directory)
+            if server_probes.is_unwritable(directory):
+                return True
+        return False
+
+    def _disk_wait_ms(self, now: int) -> int:
+        return now - max(self._disk_test_ms or now, self._advanced_ms)
+
+    def _read_device(self, now: int) -> None:
+        """On a busy disk, the test can wait for a long time behind other writes."""
+        is_slow = self._device and self._disk_wait_ms(now) >= PERIOD_MS // 2
+        writes = procfs.completed_writes(self._device) if is_slow else []
+        if writes and self._writes and writes != self._writes:
+            self._written_ms = now
+        self._writes = writes
 
     def _read_process(self, pid: int, now: int) -> None:
         read_ms, before = self._process
@@ -176,7 +209,8 @@ class HealthWatch:
             self._process, self._is_working = (0, None), False
         elif now - read_ms >= PERIOD_MS:
             self._process = now, procfs.stat(pid)
-            self._is_working = server_probes.is_working(before, self._process[1])
+            after, is_busy = self._process[1], self._written_ms > read_ms
+            self._is_working = server_probes.is_working(before, after, is_disk_busy=is_busy)
 
     @property
     def _others(self) -> judgement.Others:

@@ -121,6 +121,8 @@ class MariadbServer:
         """The host that it replicated from at the last sample; "" unless both threads worked."""
         self.has_given_up = False
         """At the last sample, an error that may pass had ended its I/O thread."""
+        self.log_directory: Path | None = None
+        """That of the binary log, at the last call of `health`."""
         self._params = plan.params
         self._session = MariadbSession(plan)
         self._obstacle: tuple[Health, str | None] | None = None
@@ -154,6 +156,7 @@ class MariadbServer:
         """
         row = await self.query(HEALTH)
         data, log = (os.fsdecode(bytes.fromhex(row.get(x, ""))) for x in ("data_dir", "log"))
+        self.log_directory = Path(log).parent if log else None
         for directory in {data.rstrip("/"), log.rpartition("/")[0]} - {""}:
             if await asyncio.to_thread(_is_unwritable, directory):
                 return Health.CANNOT_PERSIST

@@ -219,6 +219,8 @@ class ReplicationWatch:
         elif not self._service.is_changing:
             leader = self._service.followed
             await self._sample(with_health=self.health.is_due)
+            if isinstance(self._server, MariadbServer):
+                self.health.log_directory = self._server.log_directory
             self._check_link(leader if leader == self._service.followed else "")
             if self._must_apply:
                 self._apply(events.Signal.MONITOR_DUE)

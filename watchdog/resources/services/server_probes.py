@@ -4,7 +4,7 @@ import errno
 import os
 import re
 import signal
-from collections.abc import Iterable
+from collections.abc import Collection
 from pathlib import Path
 from typing import Final
 
@@ -30,13 +30,24 @@ def is_unwritable(directory: Path) -> bool:
     return False
 
 
-def is_working(before: procfs.ProcStat | None, after: procfs.ProcStat | None) -> bool:
+def device_of(directory: Path) -> int:
+    """Return 0 if that is unknown. This can block."""
+    try:
+        return directory.stat().st_dev
+    except OSError:
+        return 0
+
+
+def is_working(
+    before: procfs.ProcStat | None, after: procfs.ProcStat | None, *, is_disk_busy: bool
+) -> bool:
     """Compare two readings of a process that are about a second apart."""
     if before is None or after is None:
         return False
     used_ms = (after.cpu_ticks - before.cpu_ticks) * procfs.TICK_MS
     is_starved = before.state == after.state == "R"
-    return is_starved or used_ms >= WORKING_CPU_MS or (after.state == "D" and used_ms > 0)
+    does_io = after.state == "D" and (used_ms > 0 or is_disk_busy)
+    return is_starved or used_ms >= WORKING_CPU_MS or does_io
 
 
 def is_frozen(cgroup: str) -> bool:
@@ -47,17 +58,22 @@ def is_frozen(cgroup: str) -> bool:
     return any((stat := procfs.stat(int(pid))) and stat.state == "T" for pid in pids)
 
 
-def are_dying(cgroups: Iterable[str]) -> bool:
+def are_dying(cgroups: Collection[str]) -> bool:
     """Return True if `cgroups` have threads, and each is exiting or has SIGKILL pending.
 
-    Such a thread may wait for a disk for ever, but it never returns from the kernel.
+    Such a thread may wait for a disk for ever, but it never returns from the kernel, and creates
+    no other. The second listing finds a child that it has created since the first.
     """
     try:
-        lists = [x.read_text() for path in cgroups for x in Path(path).rglob("cgroup.threads")]
+        dying = set(filter(_is_dying, _threads_in(cgroups)))
+        return bool(dying) and set() < _threads_in(cgroups) <= dying
     except OSError:
         return False
-    threads = "".join(lists).split()
-    return bool(threads) and all(_is_dying(int(thread)) for thread in threads)
+
+
+def _threads_in(cgroups: Collection[str]) -> set[int]:
+    lists = (x.read_text() for path in cgroups for x in Path(path).rglob("cgroup.threads"))
+    return set(map(int, "".join(lists).split()))
 
 
 def _is_dying(thread: int) -> bool:

@@ -36,7 +36,6 @@ CONFIRM_S: Final = 0.5
 """A new fault must last this long. DROP TABLESPACE empties the directory before it unlinks it."""
 SLOW_MS: Final = 1000
 """`status` warns if several syncs in a row take this long."""
-DEVICES: Final = "/sys/dev/block"
 SOURCE: Final = "disk"
 SLOW: Final = (
     f"a sync takes more than {SLOW_MS // 1000} s on this server's disk, which delays commits and "
@@ -99,7 +98,7 @@ class DiskProbe:
         access, before = self._access, self._progress
         self._progress = access and (
             access,
-            _completed_writes(access.device),
+            procfs.completed_writes(access.device),
             access.has_wal and self._state.flushed,
         )
         is_stuck = access is not None and self._progress == before
@@ -252,11 +251,6 @@ def _tablespaces(data: Path) -> list[Path]:
     with suppress(OSError):
         return sorted((data / "pg_tblspc").iterdir())
     return []
-
-
-def _completed_writes(device: int) -> list[bytes]:
-    """Return a block device's count of completed writes; [] for NFS, ZFS or Btrfs."""
-    return procfs.read(f"{DEVICES}/{os.major(device)}:{os.minor(device)}/stat", 256).split()[4:5]
 
 
 def _ms_since(began_s: float) -> int:

@@ -81,6 +81,8 @@ class Vitals(NamedTuple):
     counted_ms: int = 0
     """For how long there has been no reason to keep the server."""
     judged_ms: int = 0
+    unfit_ms: int = 0
+    """The last part of `lasted_ms`, in which it has hung or could not write to its disk."""
 
     @property
     def is_confirmed(self) -> bool:
@@ -88,7 +90,7 @@ class Vitals(NamedTuple):
 
     @property
     def is_unfit(self) -> bool:
-        return self.is_confirmed and self.health.is_unfit
+        return self.unfit_ms >= CONFIRM_MS
 
 
 class NotServingError(OSError):

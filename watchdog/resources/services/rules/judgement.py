@@ -31,7 +31,7 @@ class Findings(NamedTuple):
     unanswered_ms: int = 0
     """For how long the present question has waited."""
     disk_wait_ms: int = 0
-    """For how long a test write has waited, while a primary has committed nothing."""
+    """For how long a test write has waited, while no other write or commit has completed."""
     is_disk_unwritable: bool = False
     is_working: bool = False
     """The server's process uses a CPU, waits for one, or completes disk I/O."""
@@ -99,6 +99,8 @@ def judged(
     is_same = health is old.health or (health.is_hung and old.health.is_hung)
     began_ms = old.began_ms if old.health.is_symptom else now - waited_ms
     lasted_ms = old.lasted_ms + min(passed_ms, STALL_MS) if old.health.is_symptom else 0
+    stays_unfit = health.is_unfit and old.health.is_unfit
+    unfit_ms = old.unfit_ms + min(passed_ms, STALL_MS) if stays_unfit else 0
     verdict = Verdict.PAUSED if is_paused else _verdict(service, health, found, others)
     counted_ms = waited_ms
     if verdict is not Verdict.COUNTING:
@@ -106,7 +108,7 @@ def judged(
     elif is_same:  # the server may have shared a stall of this process
         counted_ms = old.counted_ms + min(passed_ms, STALL_MS // 2)
         verdict = _when_due(service, health, counted_ms, others)
-    return Vitals(health, verdict, began_ms, lasted_ms, counted_ms, now)
+    return Vitals(health, verdict, began_ms, lasted_ms, counted_ms, now, unfit_ms)
 
 
 def health_of(service: ServiceState, found: Findings) -> Health:
@@ -125,7 +127,7 @@ def health_of(service: ServiceState, found: Findings) -> Health:
 def _verdict(service: ServiceState, health: Health, found: Findings, others: Others) -> Verdict:
     """Return the first reason to keep the server, or COUNTING."""
     is_replaceable = service.state == "promoted" and others.has_successor
-    may_wait = service.vitals.lasted_ms < POSTPONED_MAX_MS
+    may_wait = service.vitals.unfit_ms < POSTPONED_MAX_MS
     if not (health.is_hung or health is Health.CANNOT_PERSIST):
         return Verdict.MOVE_IS_FUTILE
     is_unobserved = service.is_changing and not is_occupied(service)
@@ -168,11 +170,17 @@ def may_excuse(service: ServiceState, job: AgentJob) -> bool:
 def after_failure(
     service: ServiceState, job: AgentJob, health: Health, took_ms: int, *, is_repeated: bool
 ) -> Failure:
-    """Decide what a failed job means, given the server's `health` just afterwards."""
+    """Decide what a failed job means, given the server's `health` just afterwards.
+
+    `is_repeated`: the previous attempt has also failed, with the same health.
+    """
     plan = service.plan
     if job.verb == "promote":
         may_retry = health.is_busy and took_ms < plan.promote_timeout_ms
         return Failure.RETRIED if may_retry else Failure.COUNTS
+    has_timed_out = plan.is_builtin and job.monitor and took_ms >= job.monitor.timeout_ms
+    if health is Health.SERVING and has_timed_out and service.is_up:
+        health = Health.SILENT  # only `hang_timeout` limits that
     if health is Health.SERVING:  # it may have been busy a moment ago
         return Failure.COUNTS if is_repeated else Failure.RETRIED
     if not service.is_up:

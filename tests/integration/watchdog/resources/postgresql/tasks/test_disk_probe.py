@@ -42,7 +42,7 @@ def test_a_long_sync_is_a_hang_only_if_no_other_write_completes(data, monkeypatc
             probe.tick()
         seen.append((state.disk.is_hung, [problem.code for problem in state.problems]))
 
-    monkeypatch.setattr(disk_probe, "DEVICES", str(data))
+    monkeypatch.setattr("watchdog.system.procfs.DEVICES", str(data))
     monkeypatch.setattr(os, "fdatasync", long_sync)
     probe.probe()
     assert seen == [(True, ["disk_hung"]) if progress == "none" else (False, [])]

@@ -64,6 +64,13 @@ def test_a_server_whose_trouble_would_follow_its_clients_is_kept(health):
     assert fate(REDIS, Findings(health), READY) is Verdict.MOVE_IS_FUTILE
 
 
+def test_a_long_overload_shortens_no_wait_for_a_later_symptom():
+    crowded = REDIS._replace(vitals=Vitals(Health.TOO_MANY_CLIENTS, lasted_ms=3_600_000))
+    assert fate(crowded, SILENT._replace(is_working=True), READY) >= 300
+    vitals = judgement.judged(crowded, FULL, READY, 500, is_paused=False)
+    assert (vitals.is_confirmed, vitals.is_unfit) == (True, False)
+
+
 def test_nothing_is_killed_during_a_pause():
     assert fate(REDIS, SILENT, READY, is_paused=True) is Verdict.PAUSED
 
@@ -90,6 +97,7 @@ MONITOR, PROBE = AgentJob("monitor"), AgentJob("monitor", probe_request="1.1")
         (REDIS, MONITOR, Health.SILENT, "IGNORED", "IGNORED"),
         (REDIS, MONITOR, Health.NOT_LISTENING, "COUNTS", "COUNTS"),
         (OCF, MONITOR, Health.SERVING, "RETRIED", "COUNTS"),
+        (REDIS, replace(MONITOR, monitor=PLAN.monitors[0]), Health.SERVING, "RETRIED", "IGNORED"),
         (ServiceState(PLAN, 1), MONITOR, Health.BUSY, "RETRIED", "RETRIED"),
         (REPLICA, PROBE, Health.BUSY, "RETRIED", "COUNTS"),
         (REPLICA, AgentJob("promote"), Health.TOO_MANY_CLIENTS, "RETRIED", "COUNTS"),
