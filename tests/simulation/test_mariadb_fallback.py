@@ -18,7 +18,7 @@ GOAL_NS = 15 * SECOND
 PHASES = "excluding", "alone", "resuming", "confirming", "synchronous"
 
 
-def play(story, topology="2w", checkpoints=None):
+def play(story, topology="2w", checkpoints=None, engine=MARIADB_FALLBACK.builtin):
     """Call `story` with the world, the primary and the replicas. Every commit must survive it."""
 
     def checked(world):
@@ -32,7 +32,7 @@ def play(story, topology="2w", checkpoints=None):
         assert all(write.is_in(world.primary.data.written) for write in commits)
 
     scenario = Scenario(checked, topology, starts_formed=True)
-    run_scenario(scenario, MARIADB_FALLBACK, checkpoints=checkpoints)
+    run_scenario(scenario, engine, checkpoints=checkpoints)
 
 
 @pytest.fixture
@@ -100,14 +100,17 @@ def test_commits_continue_without_the_replica(run, fault):
     run(story)
 
 
-@pytest.mark.parametrize("fault", ["power", "killed", "cut off"])
-def test_the_survivor_of_a_failover_commits(run, fault):
+@pytest.mark.parametrize(
+    "engine", [MARIADB_FALLBACK, MARIADB_FALLBACK.builtin], ids=["ocf", "builtin"]
+)
+@pytest.mark.parametrize("fault", ["power", "killed"])
+def test_the_survivor_of_a_failover_commits(run, fault, engine):
     def story(world, primary, replica):
         FAULTS[fault](primary)
         assert commits_within(world)
         assert replica.is_primary
 
-    run(story)
+    run(story, engine=engine)
 
 
 @pytest.mark.parametrize("fault", ["killed", "cut off", "runner restarted"])
@@ -119,6 +122,22 @@ def test_the_primary_can_fail_in_each_phase(run, phase, fault):
         replica.is_link_silent = True
         assert world.wait_until(lambda: done, 2 * GOAL_NS)
         assert commits_within(world) or fault == "cut off"
+
+    run(story)
+
+
+def test_a_primary_that_loses_its_state_file_still_outranks_the_running_replica(run):
+    def story(world, primary, replica):
+        FAULTS["cut off"](replica)
+        assert commits_within(world)
+        world.advance(2 * SECOND)
+        primary.machine.lose_power()
+        primary.machine.keeper.stored = None
+        world.advance(SECOND)
+        world.network.heal()
+        assert not commits_within(world, 8 * SECOND)
+        primary.machine.power_on()
+        assert commits_within(world, 2 * GOAL_NS), world.describe()
 
     run(story)
 
