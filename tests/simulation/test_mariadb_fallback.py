@@ -81,7 +81,7 @@ FAULTS = {
     "cut off": lambda server: server.machine.context.network.isolate(server.machine.index),
     "link broken": lambda server: setattr(server, "is_link_broken", True),
     "disk full": lambda server: (
-        setattr(server, "is_link_silent", True),
+        setattr(server, "is_disk_full", True),
         setattr(server.machine.disk, "fails", True),
     ),
     "runner restarted": restart_runner,
