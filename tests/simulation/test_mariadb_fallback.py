@@ -41,12 +41,12 @@ def run(service_checkpoints):
 
 
 def expect_complete(world):
-    def is_complete():
+    def lists_all():
         record = world.primary and world.primary.machine.keeper.stored_record
         return record and not record.is_claim and len(record.replicas) == len(world.servers) - 1
 
     assert commits_within(world, 4 * GOAL_NS), world.describe()
-    assert world.wait_until(is_complete, 4 * GOAL_NS), world.describe()
+    assert world.wait_until(lists_all, 4 * GOAL_NS), world.describe()
     assert world.primary.is_synchronous
 
 
