@@ -74,8 +74,8 @@ class FallbackWatch:
                     await self._due.wait()
 
     async def _poll(self) -> None:
-        phase = self._state.phase
-        if command := self._command:
+        phase, command = self._state.phase, self._command
+        if command:
             reading = await self._server.execute(command)
             if self._state.phase is phase and self._command:
                 self._enter(fallback.after_reading(self._state, reading, self._facts))
