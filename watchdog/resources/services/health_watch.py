@@ -161,8 +161,10 @@ class HealthWatch:
             except TimeoutError:
                 health = Health.SILENT
             service, took_ms = self._service, clock.now_ms() - began_ms
-            is_repeated = health is earlier
-            match judgement.after_failure(service, job, health, took_ms, is_repeated=is_repeated):
+            is_repeated, is_alone = health is earlier, health.is_hung and self._others.are_absent
+            match judgement.after_failure(
+                service, job, health, took_ms, is_repeated=is_repeated, is_alone=is_alone
+            ):
                 case judgement.Failure.COUNTS:
                     break
                 case judgement.Failure.IGNORED:

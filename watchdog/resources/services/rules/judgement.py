@@ -51,6 +51,7 @@ class Others(NamedTuple):
     """Some hang too, and none could take over."""
     awaits_replica: bool = False
     """The primary holds or refuses writes until a replica confirms them."""
+    are_absent: bool = False
 
 
 def notice_ms(plan: ServicePlan) -> int:
@@ -84,6 +85,7 @@ def others_of(
         sent.is_known and any(x and x.is_known and not x.lacks(sent.received) for x in samples),
         not successors and any(x.is_hung for x in healths.values()),
         Health.AWAITS_REPLICA in healths.values(),
+        len(instances) == 1 < len(election.servers),
     )
 
 
@@ -139,7 +141,10 @@ def _verdict(service: ServiceState, health: Health, found: Findings, others: Oth
         return Verdict.OVERLOADED
     if others.are_stalled and may_wait:
         return Verdict.SHARED_STALL
-    return Verdict.COUNTING if found.is_logged or others.has_copy else Verdict.ONLY_COPY
+    # A restart discards MariaDB's relay log, which may have the last commits of a lost primary.
+    needs_relay_log = others.are_absent and not (service.plan.is_redis or service.is_active)
+    is_saved = found.is_logged and not needs_relay_log
+    return Verdict.COUNTING if is_saved or others.has_copy else Verdict.ONLY_COPY
 
 
 def _when_due(service: ServiceState, health: Health, counted_ms: int, others: Others) -> Verdict:
@@ -168,11 +173,18 @@ def may_excuse(service: ServiceState, job: AgentJob) -> bool:
 
 
 def after_failure(
-    service: ServiceState, job: AgentJob, health: Health, took_ms: int, *, is_repeated: bool
+    service: ServiceState,
+    job: AgentJob,
+    health: Health,
+    took_ms: int,
+    *,
+    is_repeated: bool,
+    is_alone: bool = False,
 ) -> Failure:
     """Decide what a failed job means, given the server's `health` just afterwards.
 
     `is_repeated`: the previous attempt has also failed, with the same health.
+    `is_alone`: no other server is reachable, so only `judged` may give up a silent one.
     """
     plan = service.plan
     if job.verb == "promote":
@@ -191,4 +203,5 @@ def after_failure(
         return Failure.IGNORED
     # A promotion waits for proof that this is no primary: a monitor that succeeds, or a stop.
     is_passing = health.is_busy or health is Health.SILENT
-    return Failure.RETRIED if is_passing and took_ms < REPLICA_HANG_MS else Failure.COUNTS
+    may_wait = took_ms < REPLICA_HANG_MS or (is_alone and service.vitals.health is Health.SILENT)
+    return Failure.RETRIED if is_passing and may_wait else Failure.COUNTS

@@ -148,6 +148,17 @@ def test_a_replica_with_a_full_disk_is_promoted_if_no_other_server_is_left():
     assert cluster.promoted() == "b"
 
 
+def test_a_silent_replica_keeps_its_relay_log_while_its_primary_is_lost():
+    cluster = StampedCluster("mysql")
+    replica = REPLICA._replace(plan=MARIADB.plan)
+    assert fate(replica, SILENT, others_of(cluster.nodes["b"])) == 30
+    cluster.lose("a")
+    cluster.settle()
+    assert fate(replica, SILENT, others_of(cluster.nodes["b"])) is Verdict.ONLY_COPY
+    facts = replica._replace(vitals=Vitals(Health.SILENT)), PROBE, Health.SILENT, 600_000
+    assert judgement.after_failure(*facts, is_repeated=True, is_alone=True) is Failure.RETRIED
+
+
 def test_the_primary_learns_that_its_replica_hangs_too():
     cluster = afflicted(b=Health.SILENT)
     assert others_of(cluster.nodes["a"]) == Others(are_stalled=True)
