@@ -34,7 +34,8 @@ RULE_SETS = {
     ),
     "services": RuleSet(
         "watchdog.resources.services.rules",
-        "absence admission candidates choice comparison contact decision drbd evidence exclusion "
+        "absence admission candidates choice comparison confirmed_commits contact decision "
+        "drbd evidence exclusion "
         "fallback former_primary promotion rank record recorder released scores survey",
         (f"{UNIT}/resources/services/rules",),
     ),

@@ -26,6 +26,7 @@ class Mariadb(Server):
     _waiting: History = ()
     """The commits that are in the binary log, but not yet in InnoDB."""
     _host = ""
+    gtid_skips = 0
 
     def start(self) -> None:
         super().start()
@@ -77,6 +78,9 @@ class Mariadb(Server):
             return {"Value": str(1 + len(self.data.written) - len(self._waiting))}
         if "@@datadir" in statements:
             return {"path": b"/nonexistent".hex()}
+        if "gtid_seq_no" in statements:  # a replica here compares the writes, not their GTIDs
+            self.gtid_skips += 1
+            return {}
         self._execute(statements)
         return {}
 

@@ -14,7 +14,7 @@ from tests.system.services.test_builtin_mariadb import INSERT
 from tests.system.services.test_replicated_servers import ROWS, WAIT_S, running
 from watchdog.resources.services.mariadb import MariadbServer
 from watchdog.resources.services.rules.fallback import Command
-from watchdog.resources.services.semi_sync import SemiSync
+from watchdog.resources.services.semi_sync import SemiSync, skip_gtids
 
 pytestmark = pytest.mark.mariadb
 servers, pair = test_builtin_mariadb.servers, test_builtin_mariadb.pair
@@ -144,3 +144,35 @@ def test_a_server_that_would_stop_waiting_by_itself_is_corrected(pair, setting):
     assert execute(primary, Command.START_WAITING).is_synchronous
     with primary.session(INSERT, AWAITS_REPLICA):
         fall_back(primary)
+
+
+def test_a_replica_with_a_discarded_commit_does_not_mistake_a_later_one_for_it(pair):
+    primary, replica = pair
+    replica.sql("STOP SLAVE; SET GLOBAL rpl_semi_sync_slave_enabled = OFF; START SLAVE")
+    with primary.session(INSERT, AWAITS_REPLICA):  # as if the confirmation were lost
+        replica.catch_up(primary)
+        replica.sql("STOP SLAVE; SET GLOBAL rpl_semi_sync_slave_enabled = ON")
+        primary.kill()
+    primary.start()
+    primary.run(skip_gtids(primary.server))
+    primary.run(primary.driver.promote())
+    fall_back(primary)
+    primary.sql("INSERT INTO test.t VALUES (2); INSERT INTO test.t VALUES (3)")
+    replica.follow(primary)
+    until("a result", lambda: "1236" in replica.sample().why or replica.sql(ROWS) != "1", WAIT_S)
+    assert replica.sql("SELECT i FROM test.t") == "1"
+    assert replica.sample().lacks(primary.sample().received)
+    position = primary.sql("SELECT @@gtid_binlog_pos")
+    replica.sql(f"STOP SLAVE; RESET MASTER; SET GLOBAL gtid_slave_pos = '{position}'")
+
+
+def test_a_replica_without_a_discarded_commit_follows_across_the_skipped_gtids(pair):
+    primary, replica = pair
+    replica.sql("STOP SLAVE")
+    primary.run(primary.driver.demote())
+    primary.run(skip_gtids(primary.server))
+    primary.run(primary.driver.promote())
+    replica.follow(primary)
+    primary.sql(INSERT)
+    replica.catch_up(primary)
+    assert replica.sql(ROWS) == "1"

@@ -24,7 +24,7 @@ from watchdog.resources.services.health_watch import HealthWatch
 from watchdog.resources.services.mariadb import MariadbServer
 from watchdog.resources.services.redis import RedisServer
 from watchdog.resources.services.redis_log import NotTrimmedError
-from watchdog.resources.services.rules import durability, events
+from watchdog.resources.services.rules import confirmed_commits, durability, events
 from watchdog.resources.services.rules.choice import PromotionChoice
 from watchdog.resources.services.rules.health import Health, health_of
 from watchdog.resources.services.rules.payload import DataRank, cut
@@ -42,7 +42,7 @@ from watchdog.resources.services.rules.state import (
     merged,
     missing,
 )
-from watchdog.resources.services.semi_sync import SemiSync
+from watchdog.resources.services.semi_sync import SemiSync, skip_gtids
 from watchdog.resources.services.stamp_keeper import StampKeeper
 from watchdog.resources.services.worker import Outcome
 from watchdog.timing import clock
@@ -243,8 +243,7 @@ class ReplicationWatch:
         if job.verb == "follow" and await self._replicates_from(job.leader):
             return "running", ""
         loss = await self._prepare_promotion() if job.verb == "promote" else ""
-        fallback = self._fallback if job.verb == "promote" else None
-        if fallback and (why := await fallback.prepare_promotion()):
+        if job.verb == "promote" and (why := await self._prepare_commits()):
             return "failed", why
         state, why = await self.health.execute(job, run, self._ask_health)
         await self._stamps.after(state)
@@ -403,6 +402,18 @@ class ReplicationWatch:
             await self._sample(self._server.discard_relay_log)
         amount = self._service.plan.lag_text(count)
         return f"the promotion lost at least {amount} that the old primary wrote" if count else ""
+
+    async def _prepare_commits(self) -> str:
+        """Take the last steps before MariaDB is promoted. Return why they have failed, or ""."""
+        server, choice = self._server, self._choice
+        if not (isinstance(server, MariadbServer) and choice):
+            return ""
+        if confirmed_commits.must_skip_gtids(choice):
+            try:
+                await self._ask(partial(skip_gtids, server))
+            except OSError as error:
+                return f"cannot advance its GTID: {outcomes.clean(str(error)) or NO_ANSWER}"
+        return await self._fallback.prepare_promotion() if self._fallback else ""
 
     async def _sample(
         self, action: Callable[[], Awaitable[None]] | None = None, *, with_health: bool = False

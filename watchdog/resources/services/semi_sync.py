@@ -12,7 +12,7 @@ therefore sync the commit too: `innodb_flush_log_at_trx_commit = 3`.
 import hashlib
 from typing import Final
 
-from watchdog.resources.services.mariadb import MariadbServer, position_of
+from watchdog.resources.services.mariadb import CONNECTIONS_MAX, STATUS, MariadbServer, position_of
 from watchdog.resources.services.rules.durability import FOREVER_MS, LONG_MS
 from watchdog.resources.services.rules.fallback import Command, CommitReading
 
@@ -40,6 +40,20 @@ STATEMENTS: Final = {
     Command.STOP_WAITING: f"{TURN_OFF}; {READ}",
     Command.START_WAITING: f"{TURN_ON}; {READ}",
 }
+SKIP: Final = """SET GLOBAL rpl_semi_sync_master_enabled = OFF;
+SET gtid_domain_id = {domain}, gtid_seq_no = {number}; FLUSH QUERY CACHE"""
+"""The last statement is logged, and changes no data."""
+
+
+async def skip_gtids(server: MariadbServer) -> None:
+    """Leave a hole in the GTIDs of a restarted, read-only server. Raises OSError.
+
+    A replica whose position is in the hole fails with error 1236. Recovery discards at most one
+    transaction for each connection.
+    """
+    for stream, last in position_of((await server.query(STATUS))["written"]).items():
+        domain = stream.partition("-")[0]
+        await server.query(SKIP.format(domain=domain, number=last + CONNECTIONS_MAX + 1))
 
 
 class SemiSync:

@@ -73,27 +73,31 @@ def _by_position(one: Instance, other: Instance) -> Order:
 
 
 def _mariadb(one: Instance, other: Instance) -> Order:
-    """GTIDs survive a restart, so a restarted server is compared too."""
-    is_superseded = one.rank.is_live and promotion_of(other.rank) < promotion_of(one.rank)
-    if _continues(other, one) and not is_superseded:
-        return Order.BEHIND
-    return _by_position(one, other)
+    """GTIDs survive a restart, so a restarted server is compared too.
+
+    A live replica has all that it has confirmed to a crashed primary. A restarted one has lost its
+    relay log.
+    """
+    is_earlier = promotion_of(other.rank) < promotion_of(one.rank)
+    if is_restarted_primary(other):
+        counts = not (one.rank.is_live or is_earlier)
+    else:
+        counts = not (one.rank.is_live and is_earlier)
+    return Order.BEHIND if counts and _continues(other, one) else _by_position(one, other)
 
 
 def _ocf_mariadb(one: Instance, other: Instance) -> Order:
-    """Released versions leave it to the scores whether a live server is behind a restarted one."""
-    return _by_position(one, other) if one.rank.is_live else _mariadb(one, other)
+    """Released versions leave these cases to the scores, and all nodes must decide alike."""
+    is_scored = one.rank.is_live or is_restarted_primary(other)
+    return _by_position(one, other) if is_scored else _mariadb(one, other)
 
 
 def _continues(other: Instance, one: Instance) -> bool:
-    """Return True if `other` has all transactions of `one`, and more that a client may rely on.
-
-    No replica has confirmed those that only a crashed primary has.
-    """
+    """Return True if `other` has all transactions of `one`, and more."""
     ours, theirs = one.sample, other.sample
     if not (ours and ours.received and theirs) or one.rank.is_forced:
         return False
-    if is_restarted_primary(other) or not (other.rank.generation and _is_available(other)):
+    if not (other.rank.generation and _is_available(other)):
         return False
     return is_ahead(theirs, ours) and not theirs.lacks(ours.received)
 

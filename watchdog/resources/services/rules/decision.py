@@ -14,7 +14,13 @@ from collections.abc import Callable, Sequence
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
-from watchdog.resources.services.rules import absence, admission, candidates, exclusion
+from watchdog.resources.services.rules import (
+    absence,
+    admission,
+    candidates,
+    confirmed_commits,
+    exclusion,
+)
 from watchdog.resources.services.rules.blockers import Blocker, Cause
 from watchdog.resources.services.rules.candidates import SETTLE_MS
 from watchdog.resources.services.rules.choice import PromotionChoice
@@ -201,15 +207,21 @@ def position_is_unread(choice: PromotionChoice, _: Cluster) -> Blocker | None:
     return None
 
 
-def restarted_replica_is_unread(choice: PromotionChoice, _: Cluster) -> Blocker | None:
-    """It may be the only one that has confirmed a commit. An OCF agent waits for it by itself."""
+def restarted_server_is_unread(choice: PromotionChoice, _: Cluster) -> Blocker | None:
+    """It may be the only one that has a confirmed commit. An OCF agent waits for it by itself."""
     if not choice.ignores_scores or choice.engine.after_crash is not AfterCrash.POSITION:
         return None
     for node, one in choice.instances.items():
         is_up = one.row.state in (*STARTING, "running")
-        if is_up and not is_restarted_primary(one) and (why := _unread_position(choice, node)):
+        is_needed = not (is_restarted_primary(one) and choice.rank.is_live)
+        if is_up and is_needed and (why := _unread_position(choice, node)):
             return why
     return None
+
+
+def confirming_replica_is_down(choice: PromotionChoice, _: Cluster) -> Blocker | None:
+    nodes = ", ".join(confirmed_commits.unread_holders(choice))
+    return Blocker(Cause.NODES_ABSENT, choice.name, nodes) if nodes else None
 
 
 def agent_is_choosing(choice: PromotionChoice, _: Cluster) -> Blocker | None:
@@ -244,7 +256,8 @@ RULES: Final = (
     Rule(notification_has_failed, Verdict.WAIT, allows_vips=True),
     Rule(instance_is_not_running, Verdict.WAIT, allows_vips=True),
     Rule(position_is_unread, Verdict.WAIT, allows_vips=True),
-    Rule(restarted_replica_is_unread, Verdict.WAIT, allows_vips=True),
+    Rule(restarted_server_is_unread, Verdict.WAIT, allows_vips=True),
+    Rule(confirming_replica_is_down, Verdict.WAIT, allows_vips=True),
     Rule(agent_is_choosing, Verdict.WAIT, allows_vips=True),
     Rule(witness_is_unheard, Verdict.WAIT, allows_vips=True),
 )

@@ -4,7 +4,7 @@ Until they follow a new primary, the replicas reconnect to it by themselves. The
 the older data that it has loaded from disk.
 """
 
-from watchdog.resources.services.rules import absence, candidates
+from watchdog.resources.services.rules import absence, candidates, confirmed_commits
 from watchdog.resources.services.rules.choice import Doubt, PromotionChoice
 from watchdog.resources.services.rules.scores import SCORE_WAIT_MS
 
@@ -20,6 +20,8 @@ def must_stay_stopped(choice: PromotionChoice) -> bool:
         return True
     if choice.compares_positions and choice.age_ms >= SCORE_WAIT_MS:
         return False  # the agent may need the position of this instance for its choice
+    if confirmed_commits.unread_holders(choice):
+        return False  # the replicas wait for this instance
     better = candidates.better_than(choice, choice.me)
     return bool(better) and choice.instances[better].rank.is_live
 

@@ -21,8 +21,10 @@ from tests.unit.watchdog.resources.services.rules.guards.support import (
 )
 from tests.unit.watchdog.resources.services.rules.guards.test_step import first, sending
 from watchdog.resources.services.rules.blockers import quoted
+from watchdog.resources.services.rules.confirmed_commits import must_skip_gtids
 from watchdog.resources.services.rules.decision import Verdict
-from watchdog.resources.services.rules.payload import ServicesPayload, read
+from watchdog.resources.services.rules.former_primary import must_stay_stopped
+from watchdog.resources.services.rules.payload import ServiceRecord, ServicesPayload, read
 from watchdog.resources.services.rules.state import AgentVerdict
 
 
@@ -53,3 +55,49 @@ def test_mariadb_keeps_a_commit_that_only_a_restarted_replica_has_confirmed():
     assert not why(restarted(G, UNREAD, "stopped"))
     assert not why(restarted(G, UNREAD, "starting", is_source=True))
     assert not why(restarted(G, UNREAD, "starting"), REDIS)
+
+
+def mariadb(*instances, primary="b", replicas="ac", absent=""):
+    plan = replace(MYSQL, kind="builtin", target="mariadb")
+    record = ServiceRecord(G, 1, G, primary, tuple(replicas))
+    found = choice(*instances, plan=plan, ignores_scores=True, record=record)
+    return found._replace(age_ms=60_000, absent=dict.fromkeys(absent, 60_000))
+
+
+def test_a_replica_that_has_lost_its_relay_log_does_not_replace_the_restarted_primary():
+    def why(own, position, generation=G):
+        return cause(decided(mariadb(own, restarted(generation, position, is_source=True))).why)
+
+    assert why(restarted(G, at(5)), at(9)) == "OLDER_DATA"
+    assert why(restarted(G, at(5)), UNREAD) == "POSITION_PENDING"
+    assert not why(restarted(G, at(9)), at(9))
+    assert not why(restarted(G, at(5)), at(9), EARLIER)
+    assert not why(live(G, at(5)), at(9))
+
+
+def test_mariadb_needs_the_position_of_the_primary_or_of_all_listed_replicas():
+    def why(*others, **facts):
+        return cause(decided(mariadb(live(G, at(8)), *others, **facts)).why)
+
+    crashed = restarted(G, UNREAD, "stopped", is_source=True)
+    assert why(crashed, absent="c") == why(absent="bc") == "NODES_ABSENT"
+    assert why(crashed, restarted(G, UNREAD, "stopped")) == "NODES_ABSENT"
+    assert not why(crashed, live(G, at(8)))
+    assert not why(crashed, absent="c", replicas="a")
+    assert not why(live(G, at(8), is_source=True), absent="c")
+
+
+def test_a_crashed_primary_starts_if_the_replicas_need_its_position():
+    instances = restarted(G, UNREAD, "stopped", is_source=True), live(G, at(8))
+    assert must_stay_stopped(mariadb(*instances, primary="a", replicas="b", absent="c"))
+    assert not must_stay_stopped(mariadb(*instances, primary="a", replicas="bc", absent="c"))
+
+
+def test_a_restarted_primary_skips_the_gtids_that_another_server_may_have():
+    own = restarted(G, at(8), is_source=True, stamp=5)
+    assert must_skip_gtids(mariadb(own, absent="b"))
+    assert must_skip_gtids(mariadb(own, restarted(G, UNREAD, "stopped")))
+    assert must_skip_gtids(mariadb(own, live(G, at(9))))
+    assert not must_skip_gtids(mariadb(own, live(G, at(8))))
+    assert not must_skip_gtids(mariadb(restarted(G, at(8), stamp=5), absent="b"))
+    assert not must_skip_gtids(mariadb(live(G, at(8), is_source=True, stamp=5), absent="b"))
