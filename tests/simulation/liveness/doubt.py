@@ -20,6 +20,7 @@ OUT_OF_CONTACT: Final = "the primary is gone, and the quorum has not watched it 
 CLAIMED: Final = "an absent node has announced its promotion, and may have served"
 OLD_SNAPSHOT: Final = "Redis has crashed without a log, and no current replica has kept running"
 WROTE_ON: Final = "Redis has restarted with writes that nothing has compared with its replica"
+CONFIRMER_GONE: Final = "MariaDB's primary is gone, and so is a replica that has confirmed commits"
 REPORT_NS: Final = 4 * SECOND
 """How long it may take until a replica's position is read, reported and stored."""
 
@@ -90,6 +91,9 @@ class DataDoubt:
             return self._claim(heard) or self._after_restart()
         if not current:
             return LEFT_BEHIND if primary.machine in heard else UNWATCHED
+        lost = (x for x in self._current if x not in servers)
+        if not isinstance(primary, Redis) and any(self._was_current(x, since_ns) for x in lost):
+            return CONFIRMER_GONE
         return OUT_OF_CONTACT if was_away else ""
 
     def _was_current(self, server: Server, at_ns: int) -> bool:
