@@ -164,6 +164,20 @@ def test_a_server_in_its_unit_is_writable_only_under_the_lease(cluster):
     assert cluster.after("service_started", other, other, "systemctl start quorumdog")[0] == one
 
 
+def test_a_start_that_freezes_in_the_unit_fails_early(cluster):
+    unit = cluster.engine.unit
+    cluster.prepare(cluster.builtin)
+    cluster.start()
+    _, replica = cluster.settle()
+    override = replica.root / f"etc/systemd/system/{unit}.service.d/override.conf"
+    override.write_text("[Service]\nExecStartPre=+/bin/sh -c 'kill -STOP 0'\n")
+    replica.run("sh", "-c", f"systemctl daemon-reload; systemctl kill -s KILL {unit}")
+    replica.wait("the failure", lambda: "its process is frozen" in replica.log(), WAIT_S)
+    override.unlink()
+    repair = "systemctl daemon-reload; quorumdog service reset db"
+    cluster.after("service_started", replica, replica, repair)
+
+
 def test_the_nodes_change_over_from_the_ocf_agent_one_at_a_time(cluster):
     def change_over(machine):
         (machine.root / "etc/quorumdog/quorumdog.conf").write_text(cluster.builtin)

@@ -13,7 +13,7 @@ from tests.system.services.test_replicated_servers import WAIT_S
 from watchdog.plan.services import ServicePlan
 from watchdog.resources.services.redis import RedisServer
 from watchdog.resources.services.replication_watch import ReplicationWatch
-from watchdog.resources.services.rules import phases, summary
+from watchdog.resources.services.rules import events, phases, summary
 from watchdog.resources.services.rules.health import Health, Verdict
 from watchdog.resources.services.rules.payload import ElectionState, ServicesPayload
 from watchdog.resources.services.rules.planner import ServicePlanner
@@ -83,9 +83,15 @@ def test_a_busy_primary_is_reported_and_survives_a_failed_monitor(primary, comma
     assert (primary.service.reading.script_ms is not None) == (health is Health.BUSY)
 
 
-def test_a_frozen_primary_is_given_up_without_its_monitor(primary):
+@pytest.mark.parametrize("is_demoting", [False, True])
+def test_a_frozen_primary_is_given_up_without_its_monitor(primary, is_demoting):
     def freeze():
         primary.redis.process.send_signal(signal.SIGSTOP)
+        if is_demoting:
+            params = {"rundir": str(primary.redis.home), "config": f"{primary.redis.home}/conf"}
+            builtin = replace(PLAN, kind="builtin", params=params)
+            primary.planner.apply("db", events.Reloaded(builtin, is_outgoing=False))
+            primary.planner.apply("db", AgentJob("demote", 1))
 
     def is_killed():
         if is_due := primary.service.kill_after_ms == 0:
