@@ -7,8 +7,8 @@ import sys
 
 from harness.processes import put_script
 from tests.system.services.test_worker import DAEMON, START, Bench, bench
+from watchdog.resources.agents.running import wait_for_exit
 from watchdog.resources.services.rules.state import AgentJob
-from watchdog.resources.services.tracker import wait_for_exit
 from watchdog.resources.services.worker import is_script_running, is_upgrading
 
 __all__ = ["bench"]

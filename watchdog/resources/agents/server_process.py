@@ -118,13 +118,14 @@ async def while_alive(pid: int) -> AsyncIterator[None]:
     if not pid:
         raise ProcessLookupError("its process has exited")
     loop, descriptor = asyncio.get_running_loop(), os.pidfd_open(pid)
+    limit = asyncio.timeout(None)
 
     def cancel() -> None:
         loop.remove_reader(descriptor)
         limit.reschedule(0)
 
     try:
-        async with asyncio.timeout(None) as limit:
+        async with limit:
             loop.add_reader(descriptor, cancel)
             yield
     except TimeoutError:

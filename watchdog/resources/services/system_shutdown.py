@@ -22,10 +22,9 @@ from watchdog.plan import codec
 from watchdog.plan.services import ServicePlan
 from watchdog.resources.agents.agent import SYSTEMD, unit_of
 from watchdog.resources.agents.calls import AgentContext
-from watchdog.resources.agents.running import output_of
+from watchdog.resources.agents.running import output_of, wait_for_exit
 from watchdog.resources.services.drivers import agent_of
 from watchdog.resources.services.rules.state import AgentJob
-from watchdog.resources.services.tracker import wait_for_exit
 
 DAEMONS: Final = ("quorumdog.service", "quorumdog@*.service")
 FACILITIES: Final = (
