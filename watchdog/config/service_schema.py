@@ -63,7 +63,10 @@ def read_agent(value: object) -> AgentName:
         return AgentName(text, "lsb", rest if rest.startswith("/") else f"/etc/init.d/{rest}")
     if kind == "systemd" and re.fullmatch(r"\w[\w:.@\\-]*", rest):
         return AgentName(text, "systemd", rest if rest.endswith(UNIT_TYPES) else f"{rest}.service")
-    forms = '"ocf:heartbeat:nginx", "lsb:nginx", "systemd:nginx.service" or "/path/of/program"'
+    forms = (
+        '"builtin:redis", "builtin:mariadb", "ocf:heartbeat:nginx", "lsb:nginx", '
+        '"systemd:nginx.service" or "/path/of/program"'
+    )
     return refuse(f"is not a valid agent: {text!r}", hint=f"write one of the forms {forms}")
 
 

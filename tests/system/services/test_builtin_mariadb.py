@@ -28,7 +28,7 @@ from watchdog.resources.services.drivers import is_silent
 from watchdog.resources.services.mariadb import MariadbServer
 from watchdog.resources.services.mariadb_driver import MariadbDriver
 from watchdog.resources.services.mariadb_session import literal
-from watchdog.resources.services.rules.durability import unsafe_settings
+from watchdog.resources.services.rules.durability import describe, unsafe_settings
 from watchdog.resources.services.rules.health import Health, NotServingError
 
 pytestmark = pytest.mark.mariadb
@@ -335,3 +335,30 @@ def test_a_second_connection_tells_a_frozen_server_from_one_that_waits(pair):
     found = one.run(is_silent(one.plan, 0.3))
     one.process.send_signal(signal.SIGCONT)
     assert found
+
+
+def test_a_replication_filter_is_reported(pair):
+    replica = pair[1]
+    change = "STOP SLAVE; SET GLOBAL replicate_wild_ignore_table = '{}'; START SLAVE"
+    replica.sql(change.format("test.%"))
+    found = unsafe_settings(replica.plan, replica.run(replica.server.settings()))
+    replica.sql(change.format(""))
+    assert describe(found) == (
+        "can lose writes in a failover",
+        "remove `replicate_wild_ignore_table`",
+    )
+
+
+def test_a_replicated_event_is_reported_until_it_is_enabled(pair):
+    primary, replica = pair
+    event = "DEFINER = app@localhost EVENT test.e"
+    primary.sql(f"CREATE {event} ON SCHEDULE EVERY 1 DAY DO DO 1")
+    replica.catch_up(primary)
+    found = []
+    for change in ("SET GLOBAL event_scheduler = ON", f"SET sql_log_bin = 0; ALTER {event} ENABLE"):
+        replica.sql(change)
+        found.append(unsafe_settings(replica.plan, replica.run(replica.server.settings())))
+    replica.sql("SET GLOBAL event_scheduler = OFF")
+    primary.sql("DROP EVENT test.e")
+    assert "does not run its scheduled events" in describe(found[0])[0]
+    assert found[1] == []

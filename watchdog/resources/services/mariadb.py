@@ -25,6 +25,7 @@ from watchdog.timing import clock
 DETACHED: Final = "it is not connected to the primary"
 LINK_HINTS: Final = {
     "1045": "check replication_user and its password",
+    "1236": "see docs/mariadb.md#rebuild-a-replica",
     "1593": "check that each server_id is unique",
     "2026": "TLS needs a trusted certificate for its IP address",
 }
@@ -69,6 +70,8 @@ PRIVILEGED_EVENTS: Final = """SELECT COUNT(*) AS Value FROM information_schema.e
     SELECT REPLACE(grantee, '''', '') FROM information_schema.user_privileges
     WHERE privilege_type IN ('SUPER', 'READ_ONLY ADMIN')
   )"""
+REPLICATED_EVENTS: Final = """SELECT COUNT(*) AS Value FROM information_schema.events
+  WHERE status = 'SLAVESIDE_DISABLED'"""
 FLUSHED: Final = "SHOW GLOBAL STATUS LIKE 'Innodb_lsn_flushed'"
 WAITING: Final = "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_master_wait_sessions'"
 CONFIRMED: Final = "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_master_yes_tx'"
@@ -238,12 +241,14 @@ class MariadbServer:
         return FileExtent(1, int(value)) if value.isdecimal() else FileExtent()
 
     async def settings(self) -> dict[str, str]:
-        kinds = dict.fromkeys(durability.MARIADB_SETTINGS, "VARIABLES") | {"Rpl_status": "STATUS"}
+        names = *durability.MARIADB_SETTINGS, *durability.FILTERS
+        kinds = dict.fromkeys(names, "VARIABLES") | {"Rpl_status": "STATUS"}
         rows = {x: await self._query(f"SHOW GLOBAL {kind} LIKE '{x}'") for x, kind in kinds.items()}
         rows[durability.SEMI_SYNC_AT_START] = await self._query(AT_START)
         if rows["event_scheduler"].get("Value") == "ON":
             rows[durability.PRIVILEGED_EVENTS] = await self._query(PRIVILEGED_EVENTS)
-        return {name: row["Value"] for name, row in rows.items() if "Value" in row}
+            rows[durability.REPLICATED_EVENTS] = await self._query(REPLICATED_EVENTS)
+        return {name: row["Value"] for name, row in rows.items() if row.get("Value")}
 
     async def block_writes(self) -> None:
         """Block all commits with a global read lock, which lasts until our session ends.

@@ -19,6 +19,11 @@ def test_an_agent_is_written_as_in_pacemaker(text, kind, target) -> None:
     assert read_agent(text) == (text, kind, target)
 
 
+def test_an_agent_without_its_kind_is_refused(tmp_path) -> None:
+    (fault,) = errors(tmp_path, f'{GOOD}[service.a]\nagent = "mariadb"')
+    assert "builtin:mariadb" in fault
+
+
 def test_numbers_and_booleans_become_text() -> None:
     """An environment has only strings."""
     assert read_params({"port": 80, "force": True}) == {"port": "80", "force": "true"}

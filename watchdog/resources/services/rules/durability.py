@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Iterator, Mapping
-from typing import Final, NamedTuple
+from typing import Final, Literal, NamedTuple
 
 from watchdog.plan.services import ServicePlan
 
@@ -19,10 +19,23 @@ MARIADB_SETTINGS: Final = (
     "rpl_semi_sync_master_enabled",
     "rpl_semi_sync_master_timeout",
 )
+FILTERS: Final = (
+    "binlog_do_db",
+    "binlog_ignore_db",
+    "replicate_do_db",
+    "replicate_do_table",
+    "replicate_ignore_db",
+    "replicate_ignore_table",
+    "replicate_wild_do_table",
+    "replicate_wild_ignore_table",
+)
+"""A replica counts as complete without the rows that these omit. 10.11 hides the first two."""
 SEMI_SYNC_AT_START: Final = "rpl_semi_sync_slave_enabled at the start"
 """Older versions of MariaDB treat this like `init_rpl_role = SLAVE`."""
 PRIVILEGED_EVENTS: Final = "scheduled events that ignore read_only"
 """They go on writing on a demoted server."""
+REPLICATED_EVENTS: Final = "scheduled events that replication has disabled"
+"""They stay disabled on a promoted server."""
 FOREVER_MS: Final = 4_294_967_295
 LONG_MS: Final = 86_400_000
 """A semi-synchronous timeout from which an operator is assumed to react first."""
@@ -33,11 +46,14 @@ class UnsafeSetting(NamedTuple):
     event: str
     """What loses the writes."""
     correction: str
-    """The line that the server's configuration needs."""
+    """The line that the server's configuration needs, or must not have."""
+    verb: Literal["set", "remove"] = "set"
 
 
 NEW_MYSQL: Final = UnsafeSetting("a failover", "")
 """No setting makes MySQL 8.4 accept `CHANGE MASTER` and `START SLAVE`, which its agent sends."""
+IDLE_EVENTS: Final = UnsafeSetting("a promotion", "")
+"""This loses no acknowledged write, so it is described only if nothing else is wrong."""
 
 
 def is_new_mysql(version: str) -> bool:
@@ -56,9 +72,16 @@ def describe(found: list[UnsafeSetting]) -> tuple[str, str]:
     if NEW_MYSQL in found:
         risk = "cannot replicate, because its OCF agent does not support MySQL 8.4 or later"
         return risk, "use MySQL 8.0 or MariaDB"
+    if found == [IDLE_EVENTS]:
+        risk = "does not run its scheduled events when it is promoted here"
+        return risk, "enable them as in docs/mariadb.md#scheduled-events"
+    found = [one for one in found if one != IDLE_EVENTS]
     events = " or ".join(dict.fromkeys(one.event for one in found))
-    lines = ", ".join(f"`{one.correction}`" for one in found)
-    return f"can lose writes in {events}", f"set {lines}"
+    steps = (
+        f"{verb} " + ", ".join(f"`{one.correction}`" for one in found if one.verb == verb)
+        for verb in dict.fromkeys(one.verb for one in found)
+    )
+    return f"can lose writes in {events}", " and ".join(steps)
 
 
 def _of_redis(values: Mapping[str, str]) -> Iterator[UnsafeSetting]:
@@ -68,6 +91,18 @@ def _of_redis(values: Mapping[str, str]) -> Iterator[UnsafeSetting]:
         yield UnsafeSetting(POWER, "appendfsync everysec")
     if values.get("no-appendfsync-on-rewrite") == "yes":
         yield UnsafeSetting(POWER, "no-appendfsync-on-rewrite no")
+
+
+def _omissions(values: Mapping[str, str]) -> Iterator[UnsafeSetting]:
+    """Find what makes a MariaDB replica differ from its primary although it has no lag."""
+    if values.get("log_slave_updates") == "OFF":
+        yield UnsafeSetting("a failover", "log_slave_updates = ON")
+    if values.get("slave_skip_errors", "OFF") != "OFF":
+        yield UnsafeSetting("a failover", "slave_skip_errors = OFF")
+    for name in filter(values.get, FILTERS):
+        yield UnsafeSetting("a failover", name, "remove")
+    if values.get(REPLICATED_EVENTS, "0") != "0":
+        yield IDLE_EVENTS
 
 
 def _of_mariadb(plan: ServicePlan, values: Mapping[str, str]) -> Iterator[UnsafeSetting]:
@@ -81,10 +116,7 @@ def _of_mariadb(plan: ServicePlan, values: Mapping[str, str]) -> Iterator[Unsafe
         yield UnsafeSetting(POWER, f"innodb_flush_log_at_trx_commit = {flush}")
     if values.get(PRIVILEGED_EVENTS, "0") != "0":
         yield UnsafeSetting("a switchover", "event_scheduler = OFF")
-    if values.get("log_slave_updates") == "OFF":
-        yield UnsafeSetting("a failover", "log_slave_updates = ON")
-    if values.get("slave_skip_errors", "OFF") != "OFF":
-        yield UnsafeSetting("a failover", "slave_skip_errors = OFF")
+    yield from _omissions(values)
     if plan.is_builtin and values.get("read_only", "OFF") != "OFF":
         return  # the promotion makes the remaining settings
     if not is_semi_sync:

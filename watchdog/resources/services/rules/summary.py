@@ -218,8 +218,11 @@ def alarms_of(planner: ServicePlanner) -> dict[str, str]:
             and planner.now - service.failures.stray_ms < STRAY_MS
         ):
             found[AlarmName.SERVICE_STRAY] = (
-                f"{name} was active here, but quorumdog had not started it, and is stopping it; "
-                f"make sure that nothing else starts it, not even at boot"
+                f"{name} was writable here, but quorumdog had not promoted it; "
+                "let nothing else start or promote it, and move it with `quorumdog switchover`"
+                if service.plan.is_builtin
+                else f"{name} was active here, but quorumdog had not started it, and is "
+                "stopping it; make sure that nothing else starts it, not even at boot"
             )
     return found
 
