@@ -74,7 +74,7 @@ def describe(found: list[UnsafeSetting]) -> tuple[str, str]:
         return risk, "use MySQL 8.0 or MariaDB"
     if found == [IDLE_EVENTS]:
         risk = "does not run its scheduled events when it is promoted here"
-        return risk, "enable them as in docs/mariadb.md#scheduled-events"
+        return risk, "see docs/mariadb.md#scheduled-events"
     found = [one for one in found if one != IDLE_EVENTS]
     events = " or ".join(dict.fromkeys(one.event for one in found))
     steps = (

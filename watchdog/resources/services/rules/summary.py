@@ -219,7 +219,7 @@ def alarms_of(planner: ServicePlanner) -> dict[str, str]:
         ):
             found[AlarmName.SERVICE_STRAY] = (
                 f"{name} was writable here, but quorumdog had not promoted it; "
-                "let nothing else start or promote it, and move it with `quorumdog switchover`"
+                "make sure that nothing else starts or promotes it, such as a failover tool"
                 if service.plan.is_builtin
                 else f"{name} was active here, but quorumdog had not started it, and is "
                 "stopping it; make sure that nothing else starts it, not even at boot"

@@ -60,3 +60,10 @@ def test_an_uncontained_service_raises_an_alarm_only_without_fencing() -> None:
     assert reasons["vm"] in alarms["SERVICE_UNCONTAINED"]
     assert not summary.containment_alarm(reasons, has_fencing=True)
     assert not summary.containment_alarm({"web": ""}, has_fencing=False)
+
+
+def test_a_builtin_server_that_was_promoted_by_hand_is_not_said_to_be_stopping() -> None:
+    cluster = running(service("db", where="promoted", kind="builtin", target="redis"))
+    cluster.real["c", "db"] = "promoted"
+    assert "c demote db" in cluster.settle(PERIOD_MS)
+    assert "had not promoted it" in summary.alarms_of(cluster.nodes["c"])["SERVICE_STRAY"]
