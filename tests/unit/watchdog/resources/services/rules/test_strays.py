@@ -63,7 +63,8 @@ def test_an_uncontained_service_raises_an_alarm_only_without_fencing() -> None:
 
 
 def test_a_builtin_server_that_was_promoted_by_hand_is_not_said_to_be_stopping() -> None:
-    cluster = running(service("db", where="promoted", kind="builtin", target="redis"))
+    cluster = Cluster(service("db", where="promoted", kind="builtin", target="redis"))
+    cluster.settle()
     cluster.real["c", "db"] = "promoted"
     assert "c demote db" in cluster.settle(PERIOD_MS)
     assert "had not promoted it" in summary.alarms_of(cluster.nodes["c"])["SERVICE_STRAY"]
