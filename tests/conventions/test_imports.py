@@ -298,6 +298,7 @@ CORE_STDLIB = (
 LATE_IMPORTS = (
     "watchdog.cli",
     "lifecheck.probes",
+    "watchdog.config.local.builtin_agents",
     "watchdog.resources.postgresql.tasks.logins",
     "watchdog.resources.postgresql.tasks.inspector",
     "watchdog.status.health",

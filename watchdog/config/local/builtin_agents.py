@@ -15,7 +15,6 @@ from watchdog.resources.agents.agent import SYSTEMD
 from watchdog.resources.agents.engines import ENGINES
 from watchdog.resources.agents.server_process import account_of
 from watchdog.resources.agents.systemd import ShownUnit
-from watchdog.resources.services.drivers import client_of, driver_of
 
 UNIT_DIRECTORIES: Final = [f"/{x}/systemd/system" for x in ("etc", "run", "usr/lib", "lib")]
 IMPLIED_FILES: Final = ("/etc/my.cnf", "/etc/mysql/my.cnf")
@@ -68,6 +67,9 @@ def builtin_warnings(plan: ServicePlan) -> Iterator[OptionProblem]:
 
 
 def _check_launch(plan: ServicePlan) -> None:
+    # Only a configuration with a built-in agent needs the clients, which are slow to load.
+    from watchdog.resources.services.drivers import client_of, driver_of  # noqa: PLC0415
+
     driver = driver_of(plan, client_of(plan, "/nonexistent"))
     assert driver is not None, "not a built-in agent"
     launch = driver.launch()
