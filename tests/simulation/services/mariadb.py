@@ -10,6 +10,7 @@ from tests.simulation.services.data import History, is_prefix
 from tests.simulation.services.server import Server
 from watchdog.resources.services import mariadb as client
 from watchdog.resources.services import mariadb_driver as driver
+from watchdog.resources.services import semi_sync
 
 CLIENTS: Final = 3
 DIVERGED: Final = 1236
@@ -78,6 +79,8 @@ class Mariadb(Server):
             return {"Value": str(1 + len(self.data.written) - len(self._waiting))}
         if "@@datadir" in statements:
             return {"path": b"/nonexistent".hex()}
+        if statements == semi_sync.DOMAINS:
+            return {"written": gtid_of(self.data.written), "own": "0"}
         if "gtid_seq_no" in statements:  # a replica here compares the writes, not their GTIDs
             self.gtid_skips += 1
             return {}

@@ -24,6 +24,7 @@ from watchdog.resources.services.rules.durability import (
     SEMI_SYNC_AT_START,
     unsafe_settings,
 )
+from watchdog.resources.services.semi_sync import skip_gtids
 
 pytestmark = pytest.mark.mariadb
 WAIT_S = 60
@@ -554,3 +555,28 @@ def test_a_replica_that_listens_only_on_localhost_could_not_serve(agent, option)
         plan = ServicePlan("db", "", "ocf", agent, {option: str(server.getsockname()[1])})
         assert "only on localhost" in asyncio.run(local_only(plan, "192.0.2.1"))
         assert not asyncio.run(local_only(plan, "127.0.0.1"))
+
+
+def test_the_ocf_agent_promotes_across_skipped_gtids_and_commits_still_wait(pair):
+    primary, replica = pair
+    semi_sync = "SET GLOBAL rpl_semi_sync_master_enabled = ON, rpl_semi_sync_master_timeout = 99000"
+    semi_sync += ", rpl_semi_sync_master_wait_point = AFTER_SYNC"
+    replica.sql("STOP SLAVE; SET GLOBAL rpl_semi_sync_slave_enabled = OFF; START SLAVE")
+    primary.sql(f"{semi_sync}, rpl_semi_sync_master_wait_no_slave = ON")
+    with primary.session("INSERT INTO test.t VALUES (1)", "%semi-sync ACK%"):
+        until("the unconfirmed row", lambda: replica.sql(ROWS) == "1", WAIT_S)
+        with primary.crashed("--init-rpl-role=SLAVE", "--read-only"):
+            replica.sql("STOP SLAVE")
+    assert primary.sql(ROWS) == "0"
+    primary.sql(f"{semi_sync}, rpl_semi_sync_master_wait_no_slave = OFF")  # as the agent's start
+    primary.run(skip_gtids(primary.server))
+    with primary.agent("mariadb", "promote") as agent:
+        assert agent.wait(WAIT_S) == 0, agent.stderr.read()
+    with primary.session("INSERT INTO test.t VALUES (2)", "%semi-sync ACK%") as client:
+        replica.sql("START SLAVE")
+        until("the refusal", lambda: "1236" in replica.sample().why, WAIT_S)
+        primary.sql("SET GLOBAL rpl_semi_sync_master_enabled = OFF")
+        client.wait(WAIT_S)
+    position = primary.sql("SELECT @@gtid_binlog_pos")
+    with primary.crashed():  # restores the settings
+        replica.sql(f"STOP SLAVE; RESET MASTER; SET GLOBAL gtid_slave_pos = '{position}'")

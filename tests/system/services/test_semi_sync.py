@@ -99,7 +99,7 @@ def test_no_commit_beyond_the_position_of_a_reading_returns_without_a_replica(pa
         for _ in range(TOGGLES):
             fall_back(primary)
             wait_for_more(commits)
-            (mark,) = execute(primary, Command.START_WAITING).position.values()
+            mark = execute(primary, Command.START_WAITING).position["0-1"]
             until("a waiting commit", lambda: execute(primary).has_waiting, WAIT_S)
             assert max(commits()) <= mark
         fall_back(primary)
@@ -122,7 +122,7 @@ def test_crash_recovery_keeps_the_commits_of_a_fallback(pair, moment):
             until("a waiting commit", lambda: execute(primary).has_waiting, WAIT_S)
         primary.kill()
         primary.start()
-        (end,) = execute(primary).position.values()
+        end = execute(primary).position["0-1"]
         assert end >= max(commits(), default=0)
         assert int(primary.sql(ROWS)) > len(commits())
 
@@ -146,14 +146,17 @@ def test_a_server_that_would_stop_waiting_by_itself_is_corrected(pair, setting):
         fall_back(primary)
 
 
-def test_a_replica_with_a_discarded_commit_does_not_mistake_a_later_one_for_it(pair):
+@pytest.mark.parametrize("domain", [0, 7], ids=["known domain", "new domain"])
+def test_a_replica_with_a_discarded_commit_does_not_mistake_a_later_one_for_it(pair, domain):
     primary, replica = pair
+    primary.sql(f"SET GLOBAL gtid_domain_id = {domain}")
     replica.sql("STOP SLAVE; SET GLOBAL rpl_semi_sync_slave_enabled = OFF; START SLAVE")
     with primary.session(INSERT, AWAITS_REPLICA):  # as if the confirmation were lost
         replica.catch_up(primary)
         replica.sql("STOP SLAVE; SET GLOBAL rpl_semi_sync_slave_enabled = ON")
         primary.kill()
     primary.start()
+    primary.sql(f"SET GLOBAL gtid_domain_id = {domain}")
     primary.run(skip_gtids(primary.server))
     primary.run(primary.driver.promote())
     fall_back(primary)
@@ -162,7 +165,7 @@ def test_a_replica_with_a_discarded_commit_does_not_mistake_a_later_one_for_it(p
     until("a result", lambda: "1236" in replica.sample().why or replica.sql(ROWS) != "1", WAIT_S)
     assert replica.sql("SELECT i FROM test.t") == "1"
     assert replica.sample().lacks(primary.sample().received)
-    position = primary.sql("SELECT @@gtid_binlog_pos")
+    position = primary.sql("SET GLOBAL gtid_domain_id = 0; SELECT @@gtid_binlog_pos")
     replica.sql(f"STOP SLAVE; RESET MASTER; SET GLOBAL gtid_slave_pos = '{position}'")
 
 
@@ -170,7 +173,8 @@ def test_a_replica_without_a_discarded_commit_follows_across_the_skipped_gtids(p
     primary, replica = pair
     replica.sql("STOP SLAVE")
     primary.run(primary.driver.demote())
-    primary.run(skip_gtids(primary.server))
+    primary.run(skip_gtids(primary.server, ["9-1"]))
+    assert primary.sample().received["9-1"] == 100_001
     primary.run(primary.driver.promote())
     replica.follow(primary)
     primary.sql(INSERT)

@@ -40,7 +40,6 @@ from watchdog.resources.services.rules.state import (
     ServiceState,
     has_diverged,
     merged,
-    missing,
 )
 from watchdog.resources.services.semi_sync import SemiSync, skip_gtids
 from watchdog.resources.services.stamp_keeper import StampKeeper
@@ -397,11 +396,10 @@ class ReplicationWatch:
         sample, choice = self._service.replication, self._choice
         if choice is None or not sample.is_known:
             return ""
-        count = missing(merged(choice.source_position, sample.received), sample.applied)
+        loss = confirmed_commits.loss(choice)
         if isinstance(self._server, MariadbServer) and choice.rank.is_forced:
             await self._sample(self._server.discard_relay_log)
-        amount = self._service.plan.lag_text(count)
-        return f"the promotion lost at least {amount} that the old primary wrote" if count else ""
+        return loss
 
     async def _prepare_commits(self) -> str:
         """Take the last steps before MariaDB is promoted. Return why they have failed, or ""."""
@@ -409,8 +407,9 @@ class ReplicationWatch:
         if not (isinstance(server, MariadbServer) and choice):
             return ""
         if confirmed_commits.must_skip_gtids(choice):
+            seen = merged(*(x.sample.received for x in choice.instances.values() if x.sample))
             try:
-                await self._ask(partial(skip_gtids, server))
+                await self._ask(partial(skip_gtids, server, seen))
             except OSError as error:
                 return f"cannot advance its GTID: {outcomes.clean(str(error)) or NO_ANSWER}"
         return await self._fallback.prepare_promotion() if self._fallback else ""

@@ -10,9 +10,11 @@ therefore sync the commit too: `innodb_flush_log_at_trx_commit = 3`.
 """
 
 import hashlib
+from collections.abc import Iterable
 from typing import Final
 
-from watchdog.resources.services.mariadb import CONNECTIONS_MAX, STATUS, MariadbServer, position_of
+from watchdog.resources.services.mariadb import MariadbServer, position_of
+from watchdog.resources.services.rules.confirmed_commits import GTID_STEP
 from watchdog.resources.services.rules.durability import FOREVER_MS, LONG_MS
 from watchdog.resources.services.rules.fallback import Command, CommitReading
 
@@ -40,20 +42,25 @@ STATEMENTS: Final = {
     Command.STOP_WAITING: f"{TURN_OFF}; {READ}",
     Command.START_WAITING: f"{TURN_ON}; {READ}",
 }
+DOMAINS: Final = "SELECT @@gtid_binlog_pos AS written, @@global.gtid_domain_id AS own"
 SKIP: Final = """SET GLOBAL rpl_semi_sync_master_enabled = OFF;
-SET gtid_domain_id = {domain}, gtid_seq_no = {number}; FLUSH QUERY CACHE"""
-"""The last statement is logged, and changes no data."""
+SET gtid_domain_id = {domain}; SET gtid_seq_no = {number}; FLUSH QUERY CACHE;
+SET GLOBAL rpl_semi_sync_master_enabled = ON"""
+"""FLUSH is logged, and changes no data. The OCF agent turns the wait on only in its start.
+A single SET would check the number against the previous domain."""
 
 
-async def skip_gtids(server: MariadbServer) -> None:
+async def skip_gtids(server: MariadbServer, seen: Iterable[str] = ()) -> None:
     """Leave a hole in the GTIDs of a restarted, read-only server. Raises OSError.
 
-    A replica whose position is in the hole fails with error 1236. Recovery discards at most one
-    transaction for each connection.
+    A replica whose position is in the hole fails with error 1236. Recovery may have discarded a
+    whole domain, so the server's own and those of the streams `seen` elsewhere get a hole too.
     """
-    for stream, last in position_of((await server.query(STATUS))["written"]).items():
-        domain = stream.partition("-")[0]
-        await server.query(SKIP.format(domain=domain, number=last + CONNECTIONS_MAX + 1))
+    row = await server.query(DOMAINS)
+    streams = *((x, 0) for x in (row["own"], *seen)), *position_of(row["written"]).items()
+    for domain, last in {x.partition("-")[0]: last for x, last in streams}.items():
+        if domain.isdecimal():  # a peer has sent it
+            await server.query(SKIP.format(domain=domain, number=last + GTID_STEP))
 
 
 class SemiSync:

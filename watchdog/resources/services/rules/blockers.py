@@ -18,6 +18,10 @@ class Cause(Enum):
     HOLDER_ABSENT = "waiting for {node}, which has newer data of {service}"
     NODES_ABSENT = "waiting for {node}, which may have newer data of {service}"
     NODES_EXPECTED = "waiting up to {detail} s for {node}, which may have newer data of {service}"
+    RELAY_LOG_LOST = (
+        "waiting until {service} runs on {node}, because a restart on {other} may have discarded "
+        "acknowledged commits"
+    )
     NOT_COMPARABLE = (
         "{service} cannot be compared: {node} may have gone on without its replicas, but has "
         "since lost its memory or its files"

@@ -87,7 +87,7 @@ def _mariadb(one: Instance, other: Instance) -> Order:
 
 
 def _ocf_mariadb(one: Instance, other: Instance) -> Order:
-    """Released versions leave these cases to the scores, and all nodes must decide alike."""
+    """Released versions leave these cases to the scores, so `confirmed_commits` only waits."""
     is_scored = one.rank.is_live or is_restarted_primary(other)
     return _by_position(one, other) if is_scored else _mariadb(one, other)
 

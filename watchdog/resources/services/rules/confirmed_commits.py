@@ -1,21 +1,55 @@
 """What follows from a MariaDB commit returning as soon as any one replica has received it."""
 
+from typing import Final
+
+from watchdog.resources.services.rules.blockers import Blocker, Cause
 from watchdog.resources.services.rules.choice import PromotionChoice
 from watchdog.resources.services.rules.comparison import AfterCrash, is_restarted_primary
+from watchdog.resources.services.rules.rank import promotion_of
+from watchdog.resources.services.rules.state import merged, missing, total
+
+GTID_STEP: Final = 100_001
+"""Crash recovery discards at most one transaction for each of at most 100,000 connections."""
 
 
-def unread_holders(choice: PromotionChoice) -> list[str]:
-    """Return the listed replicas that may have a commit which no running server has.
+def wait(choice: PromotionChoice) -> Blocker | None:
+    """Return why an acknowledged commit may be on none of the running replicas.
 
-    All commits are on the last primary, and on the replicas taken together. The OCF agent has its
-    own rule for that: it waits for all servers but one.
+    All commits are on the last primary, and on the replicas taken together, unless a restart has
+    discarded a relay log. This changes no candidate, so released versions agree on who leads.
     """
-    if not choice.ignores_scores or choice.engine.after_crash is not AfterCrash.POSITION:
-        return []
-    record, unread = choice.record, _unread(choice)
-    if record.primary not in unread:
-        return []
-    return [node for node in unread if node != record.primary and record.may_list(node)]
+    name, record, unread = choice.name, choice.record, _unread(choice)
+    if not _is_semi_synchronous(choice):
+        return None
+    listed = {x for x in (*choice.instances, *unread) if x != record.primary and record.may_list(x)}
+    down = ", ".join(sorted(listed & {*unread}))
+    restarted = ", ".join(sorted(x for x in listed - {*unread} if _may_have_lost(choice, x)))
+    if record.primary in unread:
+        if restarted:
+            return Blocker(Cause.RELAY_LOG_LOST, name, record.primary, restarted)
+        return Blocker(Cause.NODES_ABSENT, name, down) if down else None
+    last = choice.instances.get(record.primary)
+    if not ((down or restarted) and last and last.sample and is_restarted_primary(last)):
+        return None
+    is_earlier = promotion_of(last.rank) < promotion_of(choice.rank)
+    if is_earlier or not choice.service.replication.lacks(last.sample.received):
+        return None
+    remedy = Blocker(Cause.AWAIT_OR_FORCE, name, choice.me, record.primary)
+    return Blocker(Cause.OLDER_DATA, name, choice.me, record.primary, remedy=remedy)
+
+
+def loss(choice: PromotionChoice) -> str:
+    """Describe what a promotion of the local instance, of any engine, gives up; or return ""."""
+    plan, own = choice.service.plan, choice.service.replication
+    count = missing(merged(choice.source_position, own.received), own.applied)
+    text = f"the promotion lost at least {plan.lag_text(count)} that the old primary wrote"
+    if plan.engine != "mariadb":
+        return text if count else ""
+    if not count % GTID_STEP:
+        return ""
+    if count > GTID_STEP:
+        return f"the promotion lost {count:,} GTIDs that the old primary wrote or skipped"
+    return text if own.backlog else f"{text}, but may not have acknowledged"
 
 
 def must_skip_gtids(choice: PromotionChoice) -> bool:
@@ -24,13 +58,23 @@ def must_skip_gtids(choice: PromotionChoice) -> bool:
     New commits would get the same GTIDs. That server would take them for those that it has, skip
     them without an error, and count as complete.
     """
-    plan, own = choice.service.plan, choice.instances[choice.me]
-    if not (plan.is_builtin or plan.synchronous_fallback) or not is_restarted_primary(own):
+    if not (_is_semi_synchronous(choice) and is_restarted_primary(choice.instances[choice.me])):
         return False
     samples = (one.sample for one in choice.instances.values() if one.sample)
     is_behind = any(choice.service.replication.lacks(x.received) for x in samples)
     has_served = bool(choice.rank.stamp or choice.rank.source_stamp)
     return has_served and (is_behind or any(node != choice.me for node in _unread(choice)))
+
+
+def _is_semi_synchronous(choice: PromotionChoice) -> bool:
+    has_position = choice.engine.after_crash is AfterCrash.POSITION
+    return has_position and choice.service.plan.engine == "mariadb"
+
+
+def _may_have_lost(choice: PromotionChoice, node: str) -> bool:
+    _, rank, sample = choice.instances[node]
+    has_ended = rank.ended >= max(rank.generation, choice.record.generation)
+    return not (rank.is_live or (has_ended and sample and total(sample.applied) >= rank.end))
 
 
 def _unread(choice: PromotionChoice) -> list[str]:

@@ -219,9 +219,8 @@ def restarted_server_is_unread(choice: PromotionChoice, _: Cluster) -> Blocker |
     return None
 
 
-def confirming_replica_is_down(choice: PromotionChoice, _: Cluster) -> Blocker | None:
-    nodes = ", ".join(confirmed_commits.unread_holders(choice))
-    return Blocker(Cause.NODES_ABSENT, choice.name, nodes) if nodes else None
+def confirmed_commit_may_be_missing(choice: PromotionChoice, _: Cluster) -> Blocker | None:
+    return confirmed_commits.wait(choice)
 
 
 def agent_is_choosing(choice: PromotionChoice, _: Cluster) -> Blocker | None:
@@ -257,7 +256,7 @@ RULES: Final = (
     Rule(instance_is_not_running, Verdict.WAIT, allows_vips=True),
     Rule(position_is_unread, Verdict.WAIT, allows_vips=True),
     Rule(restarted_server_is_unread, Verdict.WAIT, allows_vips=True),
-    Rule(confirming_replica_is_down, Verdict.WAIT, allows_vips=True),
+    Rule(confirmed_commit_may_be_missing, Verdict.WAIT, allows_vips=True),
     Rule(agent_is_choosing, Verdict.WAIT, allows_vips=True),
     Rule(witness_is_unheard, Verdict.WAIT, allows_vips=True),
 )

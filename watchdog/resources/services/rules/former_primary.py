@@ -20,7 +20,7 @@ def must_stay_stopped(choice: PromotionChoice) -> bool:
         return True
     if choice.compares_positions and choice.age_ms >= SCORE_WAIT_MS:
         return False  # the agent may need the position of this instance for its choice
-    if confirmed_commits.unread_holders(choice):
+    if confirmed_commits.wait(choice):
         return False  # the replicas wait for this instance
     better = candidates.better_than(choice, choice.me)
     return bool(better) and choice.instances[better].rank.is_live

@@ -105,6 +105,11 @@ class DataRank(NamedTuple):
     side: int = 0
     """A checksum of `ClusterView.declared_off` when this primary last served; 0 if it was empty.
     To save space, it is not sent to the peers, and is stored only if it is set."""
+    ended: int = 0
+    """For a MariaDB replica: a generation in which it can confirm no more commits. This and `end`
+    are sent and stored only if it is set, and not up to 0.5.0."""
+    end: int = 0
+    """The `total` of a position that includes all commits which it has confirmed by then."""
 
 
 class ServiceRecord(NamedTuple):
@@ -290,7 +295,7 @@ class ServicesPayload(NamedTuple):
     @property
     def text(self) -> str:
         """This state as JSON in printable ASCII."""
-        ranks = {name: rank if rank.side else rank[:-1] for name, rank in self.ranks.items()}
+        ranks = {n: x if x.ended else x[: -2 if x.side else -3] for n, x in self.ranks.items()}
         records = {
             name: copy if copy.record.is_alone else (copy.record[:-1], *copy[1:])
             for name, copy in self.records.items()

@@ -35,6 +35,7 @@ from watchdog.resources.services.rules.state import (
     PeerDisks,
     ReplicationSample,
     ServiceState,
+    total,
 )
 from watchdog.terms import may_have_served_on
 
@@ -154,6 +155,8 @@ class LocalData(NamedTuple):
     """The servers that are not known to receive the writes of the local synchronous primary."""
     is_excluding: bool = False
     """That primary has asked to write without them; see `exclusion`."""
+    has_kept_running: bool = False
+    """MariaDB has not restarted since it was last live, so it has lost no relay log."""
 
     @property
     def lagging(self) -> frozenset[str]:
@@ -203,6 +206,8 @@ def tracked(data: LocalData, facts: DataFacts) -> LocalData:
     else:
         rank, role = _as_neither(data, facts, was_live=old.is_live)
     data = _with_saving(data._replace(rank=rank, role=role, now=facts.now), service)
+    if service.plan.engine == "mariadb":
+        data = _with_end(data, facts)
     return _with_unlogged(data, old, service)
 
 
@@ -429,6 +434,28 @@ def _with_saving(data: LocalData, service: ServiceState) -> LocalData:
     elif data.now - unsaved[1] >= after_ms:
         rank, unsaved = rank._replace(saved=max(rank.saved, unsaved[0])), None
     return data._replace(rank=rank, has_aof=has_aof, unsaved=unsaved)
+
+
+def _with_end(data: LocalData, facts: DataFacts) -> LocalData:
+    """Note what a MariaDB replica must still have after a restart has discarded its relay log."""
+    rank, own = data.rank, facts.service.replication
+    has_kept_running = facts.service.status in LIVE_STATES and (
+        rank.is_live or data.has_kept_running
+    )
+    ends = [
+        total(last.received)
+        for row, source, last in facts.peers.values()
+        if source.is_source and promotion_of(source) == promotion_of(rank)
+        if last and last.is_detached and last.received
+        if source.is_live or row.state in ("stopping", "stopped")  # its stamp has been checked
+    ]
+    if has_kept_running and own.is_known and own.is_final and not own.has_relay_log:
+        ends = [total(own.applied)]
+    if facts.leader or rank.is_source:
+        rank = rank._replace(ended=0, end=0)
+    elif ends:
+        rank = rank._replace(ended=rank.generation, end=max(ends))
+    return data._replace(rank=rank, has_kept_running=has_kept_running)
 
 
 def _with_unlogged(data: LocalData, old: DataRank, service: ServiceState) -> LocalData:

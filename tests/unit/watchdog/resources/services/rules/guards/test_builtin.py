@@ -21,7 +21,7 @@ from tests.unit.watchdog.resources.services.rules.guards.support import (
 )
 from tests.unit.watchdog.resources.services.rules.guards.test_step import first, sending
 from watchdog.resources.services.rules.blockers import quoted
-from watchdog.resources.services.rules.confirmed_commits import must_skip_gtids
+from watchdog.resources.services.rules.confirmed_commits import loss, must_skip_gtids
 from watchdog.resources.services.rules.decision import Verdict
 from watchdog.resources.services.rules.former_primary import must_stay_stopped
 from watchdog.resources.services.rules.payload import ServiceRecord, ServicesPayload, read
@@ -101,3 +101,28 @@ def test_a_restarted_primary_skips_the_gtids_that_another_server_may_have():
     assert not must_skip_gtids(mariadb(own, live(G, at(8))))
     assert not must_skip_gtids(mariadb(restarted(G, at(8), stamp=5), absent="b"))
     assert not must_skip_gtids(mariadb(live(G, at(8), is_source=True, stamp=5), absent="b"))
+
+
+def test_the_gtids_are_also_skipped_with_the_semi_synchronous_ocf_agent():
+    instances = restarted(G, at(8), is_source=True), live(G, at(9))
+    assert must_skip_gtids(choice(*instances, plan=replace(MYSQL, target="/mariadb")))
+    assert not must_skip_gtids(choice(*instances, plan=MYSQL))
+
+
+def test_a_restarted_replica_replaces_a_lost_primary_only_if_it_had_applied_everything():
+    def why(ended, end=8):
+        return cause(decided(mariadb(restarted(G, at(8), ended=ended, end=end), absent="b")).why)
+
+    assert why(0) == why(G - 1) == why(G, end=9) == "RELAY_LOG_LOST"
+    assert not why(G)
+
+
+def test_skipped_gtids_and_unconfirmed_commits_are_not_reported_as_a_certain_loss():
+    def text(written, received=8):
+        own = live(G, at(8, received={"0-1": received}))
+        return loss(mariadb(own)._replace(source_position={"0-1": written}))
+
+    assert text(8) == text(100_009) == text(200_010) == ""
+    assert text(9).endswith("but may not have acknowledged")
+    assert text(9, received=9).endswith("1 transaction that the old primary wrote")
+    assert text(100_010).endswith("100,002 GTIDs that the old primary wrote or skipped")
