@@ -219,7 +219,7 @@ def restarted_server_is_unread(choice: PromotionChoice, _: Cluster) -> Blocker |
     return None
 
 
-def confirmed_commit_may_be_missing(choice: PromotionChoice, _: Cluster) -> Blocker | None:
+def commit_may_be_missing(choice: PromotionChoice, _: Cluster) -> Blocker | None:
     return confirmed_commits.wait(choice)
 
 
@@ -256,7 +256,7 @@ RULES: Final = (
     Rule(instance_is_not_running, Verdict.WAIT, allows_vips=True),
     Rule(position_is_unread, Verdict.WAIT, allows_vips=True),
     Rule(restarted_server_is_unread, Verdict.WAIT, allows_vips=True),
-    Rule(confirmed_commit_may_be_missing, Verdict.WAIT, allows_vips=True),
+    Rule(commit_may_be_missing, Verdict.WAIT, allows_vips=True),
     Rule(agent_is_choosing, Verdict.WAIT, allows_vips=True),
     Rule(witness_is_unheard, Verdict.WAIT, allows_vips=True),
 )
