@@ -19,6 +19,7 @@ from watchdog.resources.services.rules.state import (
     Position,
     ReplicationSample,
 )
+from watchdog.resources.services.rules.tampering import Origin
 
 PAUSE_MS: Final = 3_000
 """How long the writes stay blocked if this process does not renew the pause."""
@@ -56,6 +57,8 @@ class RedisServer:
     def __init__(self, plan: ServicePlan) -> None:
         self.acknowledged: dict[str, Position] = {}
         """The position that each replica had acknowledged at the last sample, by address."""
+        self.origin = Origin()
+        """As of the last sample."""
         self._params = plan.params
         self._plan = plan
         self._connection: RedisConnection | None = None
@@ -63,7 +66,7 @@ class RedisServer:
         self._rejected: int | None = None
 
     async def config(self) -> redis_config.Config:
-        return await asyncio.to_thread(redis_config.read, self._paths.config)
+        return await asyncio.to_thread(redis_config.read, self._paths.config, self._paths.user)
 
     @property
     def _paths(self) -> redis_config.Installation:
@@ -149,6 +152,7 @@ class RedisServer:
             and BLOCKED.search(await self._ask("CLIENT LIST TYPE master", tolerated="-ERR"))
         ):
             received, why = {key: int(read[1])}, "it is paused by CLIENT PAUSE"
+        self.origin = await self._origin(key, dict(FIELD.findall(info)))
         return ReplicationSample(
             received,
             position,
@@ -159,6 +163,13 @@ class RedisServer:
             is_volatile="\naof_enabled:0" in info,
             is_rewriting=bool(REWRITING.search(info)),
         )
+
+    async def _origin(self, stream: str, fields: dict[str, str]) -> Origin:
+        host, is_linked = fields.get("master_host", ""), fields.get("master_link_status") == "up"
+        origin = Origin(stream, fields.get("role") == "master", host, is_linked)
+        if is_linked and origin != self.origin and (port := fields.get("master_port")):
+            return origin._replace(has_other_port=port != await self.port())
+        return origin
 
     async def has_position(self) -> bool:
         return True

@@ -1,7 +1,7 @@
 """Finds the installation of Redis or Valkey, and reads its configuration as the server does.
 
 The files hold passwords, so no error quotes a line. They belong to the server's account, so their
-number and size are limited.
+number and size are limited, and they cannot lead to a file that this account may not read.
 """
 
 import glob
@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from watchdog.plan.services import ServicePlan
+from watchdog.resources.services import file_access
 
 CONFIGS: Final = ("/etc/redis.conf", "/etc/redis/redis.conf", "/etc/valkey/valkey.conf")
 FILES_MAX: Final = 100
@@ -51,10 +52,10 @@ def replication_port(config: Config) -> str:
     return config.get("tls-port", "0") if has_tls else config.get("port", "6379")
 
 
-def read(path: Path) -> Config:
+def read(path: Path, user: str) -> Config:
     """Read `path` with the files that it includes. Raises OSError."""
     found: dict[str, str] = {}
-    _load(path, found, iter(range(1, FILES_MAX)))
+    _load(path, found, iter(range(1, FILES_MAX)), user, is_trusted=True)
     return found
 
 
@@ -75,8 +76,16 @@ def _unescaped(escape: re.Match[bytes]) -> bytes:
     return bytes([int(escape[1], 16)]) if escape[1] else CONTROLS.get(escape[2], escape[2])
 
 
-def _load(path: Path, found: dict[str, str], budget: Iterator[int]) -> None:
+def _load(
+    path: Path, found: dict[str, str], budget: Iterator[int], user: str, *, is_trusted: bool
+) -> None:
     with open(path, "rb", opener=lambda name, flags: os.open(name, flags | os.O_NONBLOCK)) as file:
+        is_trusted = is_trusted and file_access.is_protected(file.fileno(), path)
+        if not (is_trusted or file_access.is_readable(file.fileno(), user)):
+            raise OSError(
+                f"the user {user} cannot read {path}; check the owner and mode of that file and "
+                "its directories, or set the parameter `user` to the server's account"
+            )
         lines = (file.read(FILE_SIZE_MAX) or b"").split(b"\n")
     for line in lines:
         if line.lstrip().startswith(b"#") or len(words := words_of(line)) < 2:
@@ -89,7 +98,7 @@ def _load(path: Path, found: dict[str, str], budget: Iterator[int]) -> None:
                         f"cannot follow `include {value}` in {path}; give it the absolute path "
                         "of a file that exists, and does not include itself"
                     )
-                _load(other, found, budget)
+                _load(other, found, budget, user, is_trusted=is_trusted)
         elif name == "rename-command":
             found[f"{name} {value.lower()}"] = words[-1]
         else:  # `dir` changes the working directory at once

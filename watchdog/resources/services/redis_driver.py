@@ -32,7 +32,7 @@ class RedisDriver:
 
     def launch(self) -> Launch:
         paths = redis_config.installation_of(self._plan)
-        config = redis_config.read(paths.config)
+        config = redis_config.read(paths.config, paths.user)
         if why := _objection(config):
             raise OSError(f"{paths.config} {why}")
         if file := self._plan.params.get("password_file"):

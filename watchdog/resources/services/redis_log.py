@@ -33,7 +33,7 @@ def trim(config: Path, user: str) -> int:
 
     The server's account `user` controls the path, so only a file of that account is changed.
     """
-    if not (log := _current_log(redis_config.read(config))):
+    if not (log := _current_log(redis_config.read(config, user))):
         return 0
     descriptor = os.open(log, os.O_RDWR | os.O_NOFOLLOW | os.O_NONBLOCK)
     try:

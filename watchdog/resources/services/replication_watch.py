@@ -24,7 +24,7 @@ from watchdog.resources.services.health_watch import HealthWatch
 from watchdog.resources.services.mariadb import MariadbServer
 from watchdog.resources.services.redis import RedisServer
 from watchdog.resources.services.redis_log import NotTrimmedError
-from watchdog.resources.services.rules import confirmed_commits, durability, events
+from watchdog.resources.services.rules import confirmed_commits, durability, events, tampering
 from watchdog.resources.services.rules.choice import PromotionChoice
 from watchdog.resources.services.rules.health import Health, health_of
 from watchdog.resources.services.rules.payload import DataRank, cut
@@ -61,6 +61,7 @@ HUNG_STOP_MS: Final = 5_000
 HELD_UP_S: Final = 30
 """A lock or MASTER_DELAY that has held up a replica for this long would also hold up a failover."""
 ERRANT: Final = "it has written transactions that the primary lacks; save them, and rebuild it"
+TAMPERED: Final = "someone else has changed its role or source, so it must copy a primary again"
 CHECKSUM_RETRY_S: Final = 30
 
 
@@ -103,6 +104,7 @@ class ReplicationWatch:
         self._lock = asyncio.Lock()
         self._due = asyncio.Event()
         self._meter = LagMeter()
+        self._origin = tampering.Origin()
         self._may_be_blocked = False
         self._was_urgent = False
         self._awaited: Position = {}
@@ -458,7 +460,21 @@ class ReplicationWatch:
             broken_ms = (self._service.reading.broken_ms or now) if is_broken else None
             is_blocked = blocks and sample.is_known
             reading = ServerReading(sample, now, broken_ms, is_blocked, server.acknowledged)
+            reading = reading._replace(is_tampered=self._check_origin(sample))
             self._apply(reading._replace(flushed=flushed, script_ms=script_ms))
+
+    def _check_origin(self, sample: ReplicationSample) -> bool:
+        """Return True if this Redis must lose its rank."""
+        service, choice, found = self._service, self._choice, self._service.reading.is_tampered
+        if isinstance(self._server, RedisServer) and sample.is_known and choice:
+            before, self._origin = self._origin, self._server.origin
+            servers = self._planner.election.servers
+            found |= tampering.is_tampered(service, choice, before, self._origin, servers)
+        if not (found and self._rank.generation) or self._rank.is_forced:
+            return False
+        self._log.warning("service_not_following", service=self._name, why=TAMPERED)
+        self._wake()
+        return True
 
     def _with_divergence(self, source: Position, own: ReplicationSample) -> ReplicationSample:
         """Add to `own` whether and how this replica has left the history of its primary."""

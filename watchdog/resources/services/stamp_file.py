@@ -104,7 +104,8 @@ def last_modified(index: Path) -> tuple[int, int]:
 
 def read_stopped(plan: ServicePlan, owner: str) -> DataStamp:
     """Return the stamp of a stopped Redis, found through its configuration. Raises OSError."""
-    config = redis_config.read(redis_config.installation_of(plan).config)
+    paths = redis_config.installation_of(plan)
+    config = redis_config.read(paths.config, paths.user)
     directory, name = Path(config.get("dir", "")), config.get("dbfilename", "dump.rdb")
     stamp = read(directory / f"quorumdog-{Path(name).name}.stamp", owner)
     if config.get("appendonly", "").lower() == "yes":

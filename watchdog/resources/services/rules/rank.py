@@ -195,7 +195,7 @@ def tracked(data: LocalData, facts: DataFacts) -> LocalData:
     """Call this between any two agent actions, so that no stop or promotion is missed."""
     service, recorded = facts.service, max(data.recorded, facts.record.generation)
     rank = _with_stamp(_with_restarts(_with_news(data.rank, facts), data.role, facts), facts)
-    rank = _with_successor(rank, facts)
+    rank = _with_successor(_with_tampering(rank, service), facts)
     old, data = data.rank, data._replace(rank=rank, recorded=recorded)
     if service.plan.excludes_replicas:
         data = _with_peer_disks(data, facts)
@@ -247,6 +247,15 @@ def _with_successor(rank: DataRank, facts: DataFacts) -> DataRank:
     if rank.side == facts.side:
         return rank._replace(side=0) if facts.leader else rank
     return rank._replace(side=0, was_held=True)
+
+
+def _with_tampering(rank: DataRank, service: ServiceState) -> DataRank:
+    """Also outdate the stamp, and one that is being written: either would restore the rank."""
+    if not (service.reading.is_tampered and rank.generation) or rank.is_forced:
+        return rank
+    return rank._replace(
+        generation=0, is_live=False, is_source=False, is_syncing=True, stamp=rank.stamp + 2
+    )
 
 
 def _with_peer_disks(data: LocalData, facts: DataFacts) -> LocalData:

@@ -268,6 +268,8 @@ class ServerReading(NamedTuple):
     commits that wait for that disk, which neither a client nor a replica has seen."""
     script_ms: int | None = None
     """One script has kept Redis from serving, at least from this time until `sampled_ms`."""
+    is_tampered: bool = False
+    """See `tampering`. It stays set until the instance has lost its rank."""
 
     @property
     def sent(self) -> ReplicationSample:

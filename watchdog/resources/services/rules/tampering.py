@@ -1,0 +1,46 @@
+"""Notices that someone else has changed the role or the source of a Redis replica.
+
+Its data may then be anything, so it loses its rank until it has copied a primary again. It has
+another replication ID by then, which makes that a full copy.
+"""
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from watchdog.resources.services.rules.choice import PromotionChoice
+from watchdog.resources.services.rules.state import ServiceState
+
+
+class Origin(NamedTuple):
+    """Where the data of a Redis comes from."""
+
+    stream: str = ""
+    is_writable: bool = False
+    host: str = ""
+    is_linked: bool = False
+    has_other_port: bool = False
+
+
+def is_tampered(
+    service: ServiceState,
+    choice: PromotionChoice,
+    before: Origin,
+    origin: Origin,
+    servers: Mapping[str, str],
+) -> bool:
+    rank = choice.rank
+    is_replica = rank.is_live and not rank.is_source and choice.record.primary != choice.me
+    if service.epoch or not (service.status == "running" or is_replica):
+        return False  # our own start or promotion, possibly that of an earlier runner
+    if origin.is_writable:
+        return True
+    peers = (x.sample for node, x in choice.instances.items() if node != choice.me)
+    if origin.stream in choice.source_position or any(
+        x and origin.stream in x.received for x in peers
+    ):
+        return False
+    is_foreign = origin.has_other_port or origin.host not in (*servers, *servers.values())
+    if origin.is_linked:
+        return is_foreign and bool(servers)
+    # A syncing replica can get the ID of a primary that fails before it has reported that.
+    return is_replica and not rank.is_syncing and before.stream not in ("", origin.stream)
