@@ -34,7 +34,7 @@ REASONS: Final[Mapping[ReasonCode, ResignationReason]] = {
     ),
     ReasonCode.SERVICE_DATA: ResignationReason(
         ("service_failed", "service_ordered"),
-        "{former} gave way because of the data of a service: {rest}",
+        "a service had a better instance than that on {former}: {rest}",
         "the log of the service on {former}",
     ),
     ReasonCode.FENCE_FAILED: ResignationReason(

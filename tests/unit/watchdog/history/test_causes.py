@@ -548,3 +548,12 @@ def test_a_stall_is_explained_by_fields_and_not_by_words(event) -> None:
     cluster.resign("a", 5, "lease_lost")
     cluster.elect("b", 6, "a", "fell silent")
     assert why(cluster).cause == "a did not run in time: it woke 950 ms late"
+
+
+def test_giving_way_to_a_replica_is_not_called_a_failed_promotion() -> None:
+    cluster = Cluster()
+    reason = "unhealthy: service db has more recent data on b"
+    cluster.a.say("resigns", term="5", reason=reason, reason_code="service_data", successor="b")
+    cluster.a.say("off", why=reason)
+    cluster.elect("b", 6, "a", reason)
+    assert why(cluster).cause.startswith("a service had a better instance than that on a")
