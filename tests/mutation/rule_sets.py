@@ -35,7 +35,7 @@ RULE_SETS = {
     "services": RuleSet(
         "watchdog.resources.services.rules",
         "absence admission candidates choice comparison confirmed_commits contact decision "
-        "drbd evidence exclusion "
+        "drbd evidence exclusion gtid_domains "
         "fallback former_primary promotion rank record recorder released scores survey",
         (f"{UNIT}/resources/services/rules",),
     ),

@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.simulation.services.data import DataDirectory
 from tests.simulation.services.mix import MARIADB, MARIADB_FALLBACK
 from tests.simulation.services.scenarios import TAKEOVER_NS, Scenario, run_scenario
 from watchdog.core.maintenance import DRAIN
@@ -103,3 +104,66 @@ def test_after_a_clean_stop_the_replica_needs_no_primary(run):
         assert world.wait_until(lambda: replica.is_primary, 90 * SECOND), world.describe()
 
     run(story, "2w", MARIADB.builtin)
+
+
+def test_a_confirming_replica_counts_after_it_has_left_the_record(run):
+    def story(world, primary, confirming, lagging):
+        lagging.is_link_silent = True
+        world.advance(SECOND)
+        confirming.can_start = False
+        confirming.kill()
+        world.advance(4 * SECOND)
+        assert lagging.machine.keeper.stored_record.replicas == (lagging.name,)
+        primary.machine.lose_power()
+        last = world.checker.lacking(lagging)[-1]
+        assert not world.wait_until(lambda: world.primary, 20 * SECOND), world.describe()
+        primary.machine.power_on()
+        assert world.wait_until(lambda: world.primary, 2 * TAKEOVER_NS), world.describe()
+        assert last.is_in(world.primary.data.written), world.describe()
+
+    run(story, "3", MARIADB.builtin)
+
+
+def test_a_replica_that_was_left_behind_but_has_kept_running_holds_up_no_failover(run):
+    def story(world, primary, complete, behind):
+        behind.is_link_broken = True
+        world.advance(12 * SECOND)
+        primary.machine.lose_power()
+        assert world.wait_until(lambda: complete.is_primary, TAKEOVER_NS), world.describe()
+
+    run(story, "3", MARIADB.builtin)
+
+
+def test_a_primary_without_its_data_does_not_end_the_wait(run):
+    def story(world, primary, replica):
+        last = crash_with_backlog(world, primary, replica)
+        unmounted, primary.data = primary.data, DataDirectory()
+        assert not world.wait_until(lambda: world.primary, 40 * SECOND), world.describe()
+        assert "quorumdog service promote" in world.describe()
+        primary.kill()
+        primary.data = unmounted
+        assert world.wait_until(lambda: world.primary, 2 * TAKEOVER_NS), world.describe()
+        assert last.is_in(world.primary.data.written), world.describe()
+
+    run(story, "2w", MARIADB.builtin)
+
+
+@pytest.mark.parametrize("is_discarded", [True, False])
+def test_a_replica_with_a_domain_that_recovery_has_discarded_must_be_rebuilt(run, is_discarded):
+    def story(world, primary, replica):
+        replica.machine.lose_power()
+        replica.other_gtids = ",7-1-1" * is_discarded
+        assert world.wait_until(lambda: primary.unconfirmed, TAKEOVER_NS)
+        for _ in range(2):  # the domain exists at the second hole
+            primary.kill()
+            assert world.wait_until(lambda: primary.is_primary, 2 * TAKEOVER_NS)
+            primary.other_gtids = ",7-1-1"
+            world.advance(3 * SECOND)
+        replica.machine.power_on()
+        assert world.wait_until(lambda: replica.replicates_from(primary), TAKEOVER_NS)
+        replica.other_gtids = primary.other_gtids
+        world.advance(10 * SECOND)
+        assert primary.machine.keeper.stored_record.lists(replica.name) != is_discarded
+        assert replica.data.stamp.is_foreign == is_discarded
+
+    run(story, "2w")

@@ -9,6 +9,7 @@ from typing import Any, Final
 from tests.simulation.liveness.faults import FOREVER_NS
 from tests.simulation.services.checker import SAMPLE_NS
 from tests.simulation.services.machine import ServiceMachine
+from tests.simulation.services.mariadb import SemiSyncMariadb
 from tests.simulation.services.redis import Redis, SnapshotRedis
 from tests.simulation.services.server import Process, Server
 from watchdog.timing.instant import SECOND
@@ -20,7 +21,7 @@ OUT_OF_CONTACT: Final = "the primary is gone, and the quorum has not watched it 
 CLAIMED: Final = "an absent node has announced its promotion, and may have served"
 OLD_SNAPSHOT: Final = "Redis has crashed without a log, and no current replica has kept running"
 WROTE_ON: Final = "Redis has restarted with writes that nothing has compared with its replica"
-CONFIRMER_GONE: Final = "MariaDB's primary is gone, and so is a replica that has confirmed commits"
+CONFIRMER_GONE: Final = "MariaDB's primary is gone, and so is a relay log that may have commits"
 REPORT_NS: Final = 4 * SECOND
 """How long it may take until a replica's position is read, reported and stored."""
 
@@ -42,6 +43,7 @@ class DataDoubt:
         self._linked_ns: dict[Server, int] = {}
         self._current: dict[Server, tuple[int, Process]] = {}
         """When the primary's runner could last have known a replica to be current."""
+        self._caught_up: dict[Server, Process] = {}
         self._disturbed_ns: dict[ServiceMachine, int] = {}
         self._sample()
 
@@ -66,6 +68,7 @@ class DataDoubt:
         for server, since_ns in self._linked_ns.items():
             if now - since_ns >= REPORT_NS:
                 self._current[server] = now, server.process
+                self._caught_up[server] = server.process
 
     def _is_heard(self, machine: ServiceMachine) -> bool:
         return machine.is_serving or bool(machine.node and machine.node.is_coordinator)
@@ -91,10 +94,18 @@ class DataDoubt:
             return self._claim(heard) or self._after_restart()
         if not current:
             return LEFT_BEHIND if primary.machine in heard else UNWATCHED
-        lost = (x for x in self._current if x not in servers)
-        if not isinstance(primary, Redis) and any(self._was_current(x, since_ns) for x in lost):
+        replicas = (x for x in world.servers if x is not primary)
+        if isinstance(primary, SemiSyncMariadb) and any(self._is_lost(x, heard) for x in replicas):
             return CONFIRMER_GONE
         return OUT_OF_CONTACT if was_away else ""
+
+    def _is_lost(self, replica: Server, heard: list[ServiceMachine]) -> bool:
+        """Whether it cannot be asked, or has not caught up since its last start."""
+        run = replica.process
+        if run is None or run.is_stalled or replica.machine not in heard:
+            return True
+        is_deaf = replica.refuses_queries or replica.ignores_queries
+        return is_deaf or run is not self._caught_up.get(replica)
 
     def _was_current(self, server: Server, at_ns: int) -> bool:
         return server in self._current and at_ns - self._current[server][0] < REPORT_NS

@@ -27,11 +27,14 @@ class Mariadb(Server):
     _waiting: History = ()
     """The commits that are in the binary log, but not yet in InnoDB."""
     _host = ""
-    gtid_skips = 0
+    gtid_skips = starts = 0
+    other_gtids = ""
+    """Those of further domains, each after a comma. They are only reported."""
 
     def start(self) -> None:
         super().start()
         self.data.log_number += 1
+        self.starts += 1
         self.reset_replica()
 
     def reset_replica(self) -> None:
@@ -124,6 +127,7 @@ class Mariadb(Server):
             "applied": ",".join(f"0-{server}-{number}" for server, number in last.items()),
             "is_writable": str(int(run.is_primary)),
         }
+        status |= {key: status[key] + self.other_gtids for key in ("written", "applied")}
         if not self.is_configured:
             return status
         return status | {

@@ -171,7 +171,14 @@ class ServiceWorld(World):
         suspects = self.servers if issubclass(self.engine.server, Redis) else self.damaged
         if "lost or replaced" in waits and any(map(self.is_claimed_for, self.damaged)):
             return True  # it may have been promoted, and have served
+        if any(f"with its data on {x.name}," in waits for x in self.damaged):
+            return self._has_lost_relay_log
         return any(f"cannot be compared: {server.name} " in waits for server in suspects)
+
+    @property
+    def _has_lost_relay_log(self) -> bool:
+        """Besides the damaged primary, a second server has restarted."""
+        return sum(x.starts > 1 for x in self.servers) > 1
 
     def is_claimed_for(self, server: Server) -> bool:
         """Return True if the newest record announces `server` as a primary without replicas."""
@@ -185,7 +192,8 @@ class ServiceWorld(World):
 
 
 def _repair_replica(server: Mariadb, primary: Server) -> None:
-    if not is_prefix(server.data.written, primary.data.written):
+    is_foreign = server.data.stamp and server.data.stamp.is_foreign
+    if is_foreign or not is_prefix(server.data.written, primary.data.written):
         server.kill()
         server.data = DataDirectory()
         server.trace("rebuilt")

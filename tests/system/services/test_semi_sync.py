@@ -173,7 +173,10 @@ def test_a_replica_without_a_discarded_commit_follows_across_the_skipped_gtids(p
     primary, replica = pair
     replica.sql("STOP SLAVE")
     primary.run(primary.driver.demote())
-    primary.run(skip_gtids(primary.server, ["9-1"]))
+    for rebuilt in pair:
+        rebuilt.sql("SET GLOBAL gtid_slave_pos = CONCAT(@@gtid_current_pos, ',8-5-500000')")
+    primary.run(skip_gtids(primary.server, ["8-5", "9-1"]))
+    assert primary.sample().received["8-1"] == 600_001
     assert primary.sample().received["9-1"] == 100_001
     primary.run(primary.driver.promote())
     replica.follow(primary)

@@ -24,11 +24,18 @@ from watchdog.resources.services.health_watch import HealthWatch
 from watchdog.resources.services.mariadb import MariadbServer
 from watchdog.resources.services.redis import RedisServer
 from watchdog.resources.services.redis_log import NotTrimmedError
-from watchdog.resources.services.rules import confirmed_commits, durability, events, tampering
+from watchdog.resources.services.rules import (
+    confirmed_commits,
+    durability,
+    events,
+    gtid_domains,
+    tampering,
+)
 from watchdog.resources.services.rules.choice import PromotionChoice
 from watchdog.resources.services.rules.health import Health, health_of
 from watchdog.resources.services.rules.payload import DataRank, cut
 from watchdog.resources.services.rules.planner import ServicePlanner
+from watchdog.resources.services.rules.rank import unverified
 from watchdog.resources.services.rules.state import (
     DIVERGED,
     AgentJob,
@@ -222,6 +229,7 @@ class ReplicationWatch:
             await self._sample(with_health=self.health.is_due)
             if isinstance(self._server, MariadbServer):
                 self.health.log_directory = self._server.log_directory
+                await self._compare_domains(leader)  # a failure is retried at the next poll
             self._check_link(leader if leader == self._service.followed else "")
             if self._must_apply:
                 self._apply(events.Signal.MONITOR_DUE)
@@ -280,7 +288,9 @@ class ReplicationWatch:
         self._stamps.before(job)
         if job.verb == "start" and isinstance(self._server, RedisServer):
             await self._trim_log(self._server)
-        return await self._compare_rows(job.leader) if job.verb == "follow" else ""
+        if job.verb != "follow":
+            return ""
+        return await self._compare_rows(job.leader) or await self._compare_domains(job.leader)
 
     async def _trim_log(self, server: RedisServer) -> None:
         try:
@@ -387,10 +397,23 @@ class ReplicationWatch:
             return ""
         source = choice.instances[leader].sample if leader in choice.instances else None
         if source and not source.has_rows_of(self._service.replication):
-            try:
-                await self._stamps.mark_as_foreign()
-            except OSError as error:
-                return f"cannot write its stamp: {error}"
+            return await self._mark_as_foreign()
+        return ""
+
+    async def _compare_domains(self, leader: str) -> str:
+        """Remember if this replica would skip commits of `leader`. Return an error, or ""."""
+        service, rank = self._service, self._rank
+        source = self._choice.instances.get(leader) if self._choice else None
+        if source is None or source.row.state != "promoted" or unverified(service, rank):
+            return ""
+        is_foreign = gtid_domains.has_discarded(rank, service.replication, source.rank)
+        return await self._mark_as_foreign() if is_foreign else ""
+
+    async def _mark_as_foreign(self) -> str:
+        try:
+            await self._stamps.mark_as_foreign()
+        except OSError as error:
+            return f"cannot write its stamp: {error}"
         return ""
 
     async def _prepare_promotion(self) -> str:

@@ -42,7 +42,9 @@ STATEMENTS: Final = {
     Command.STOP_WAITING: f"{TURN_OFF}; {READ}",
     Command.START_WAITING: f"{TURN_ON}; {READ}",
 }
-DOMAINS: Final = "SELECT @@gtid_binlog_pos AS written, @@global.gtid_domain_id AS own"
+DOMAINS: Final = """SELECT CONCAT(@@gtid_binlog_pos, ',', @@gtid_slave_pos) AS written,
+  @@global.gtid_domain_id AS own"""
+"""The binary log of a rebuilt server lacks the domains that have had no commit since."""
 SKIP: Final = """SET GLOBAL rpl_semi_sync_master_enabled = OFF;
 SET gtid_domain_id = {domain}; SET gtid_seq_no = {number}; FLUSH QUERY CACHE;
 SET GLOBAL rpl_semi_sync_master_enabled = ON"""
@@ -51,13 +53,14 @@ A single SET would check the number against the previous domain."""
 
 
 async def skip_gtids(server: MariadbServer, seen: Iterable[str] = ()) -> None:
-    """Leave a hole in the GTIDs of a restarted, read-only server. Raises OSError.
+    """Leave a hole in the GTIDs of a read-only server. Raises OSError.
 
     A replica whose position is in the hole fails with error 1236. Recovery may have discarded a
     whole domain, so the server's own and those of the streams `seen` elsewhere get a hole too.
     """
     row = await server.query(DOMAINS)
-    streams = *((x, 0) for x in (row["own"], *seen)), *position_of(row["written"]).items()
+    written = sorted(position_of(row["written"]).items(), key=lambda item: item[1])
+    streams = *((x, 0) for x in (row["own"], *seen)), *written
     for domain, last in {x.partition("-")[0]: last for x, last in streams}.items():
         if domain.isdecimal():  # a peer has sent it
             await server.query(SKIP.format(domain=domain, number=last + GTID_STEP))

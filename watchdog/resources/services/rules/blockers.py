@@ -19,8 +19,8 @@ class Cause(Enum):
     NODES_ABSENT = "waiting for {node}, which may have newer data of {service}"
     NODES_EXPECTED = "waiting up to {detail} s for {node}, which may have newer data of {service}"
     RELAY_LOG_LOST = (
-        "waiting until {service} runs on {node}, because a restart on {other} may have discarded "
-        "acknowledged commits"
+        "waiting until {service} runs with its data on {node}, because a restart on {other} may "
+        "have discarded acknowledged commits"
     )
     NOT_COMPARABLE = (
         "{service} cannot be compared: {node} may have gone on without its replicas, but has "

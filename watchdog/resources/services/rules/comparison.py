@@ -76,13 +76,13 @@ def _mariadb(one: Instance, other: Instance) -> Order:
     """GTIDs survive a restart, so a restarted server is compared too.
 
     A live replica has all that it has confirmed to a crashed primary. A restarted one has lost its
-    relay log.
+    relay log. A syncing one confirms commits before it has their generation.
     """
     is_earlier = promotion_of(other.rank) < promotion_of(one.rank)
     if is_restarted_primary(other):
         counts = not (one.rank.is_live or is_earlier)
     else:
-        counts = not (one.rank.is_live and is_earlier)
+        counts = other.rank.is_syncing or not (one.rank.is_live and is_earlier)
     return Order.BEHIND if counts and _continues(other, one) else _by_position(one, other)
 
 

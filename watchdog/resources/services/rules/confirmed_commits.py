@@ -2,10 +2,12 @@
 
 from typing import Final
 
+from watchdog.resources.services.rules.admission import is_emptied
 from watchdog.resources.services.rules.blockers import Blocker, Cause
 from watchdog.resources.services.rules.choice import PromotionChoice
 from watchdog.resources.services.rules.comparison import AfterCrash, is_restarted_primary
 from watchdog.resources.services.rules.rank import promotion_of
+from watchdog.resources.services.rules.record import matches
 from watchdog.resources.services.rules.state import merged, missing, total
 
 GTID_STEP: Final = 100_001
@@ -16,15 +18,16 @@ def wait(choice: PromotionChoice) -> Blocker | None:
     """Return why an acknowledged commit may be on none of the running replicas.
 
     All commits are on the last primary, and on the replicas taken together, unless a restart has
-    discarded a relay log. This changes no candidate, so released versions agree on who leads.
+    discarded a relay log. A replica confirms commits whether or not the record lists it.
+    This changes no candidate, so released versions agree on who leads.
     """
     name, record, unread = choice.name, choice.record, _unread(choice)
     if not _is_semi_synchronous(choice):
         return None
-    listed = {x for x in (*choice.instances, *unread) if x != record.primary and record.may_list(x)}
-    down = ", ".join(sorted(listed & {*unread}))
-    restarted = ", ".join(sorted(x for x in listed - {*unread} if _may_have_lost(choice, x)))
-    if record.primary in unread:
+    replicas = {*choice.instances, *unread} - {record.primary}
+    down = ", ".join(sorted(replicas & {*unread}))
+    restarted = ", ".join(sorted(x for x in replicas - {*unread} if _may_have_lost(choice, x)))
+    if record.primary in unread or _has_lost_data(choice, record.primary):
         if restarted:
             return Blocker(Cause.RELAY_LOG_LOST, name, record.primary, restarted)
         return Blocker(Cause.NODES_ABSENT, name, down) if down else None
@@ -53,17 +56,22 @@ def loss(choice: PromotionChoice) -> str:
 
 
 def must_skip_gtids(choice: PromotionChoice) -> bool:
-    """Return True if another server may have transactions that crash recovery has discarded here.
+    """Return True if another server may have transactions that crash recovery has discarded.
 
     New commits would get the same GTIDs. That server would take them for those that it has, skip
-    them without an error, and count as complete.
+    them without an error, and count as complete. A successor skips too, as the restarted primary
+    may be promoted again before the next commit.
     """
-    if not (_is_semi_synchronous(choice) and is_restarted_primary(choice.instances[choice.me])):
+    if not _is_semi_synchronous(choice):
         return False
+    unread = {*_unread(choice)} - {choice.me}
+    restarted = {node for node, x in choice.instances.items() if is_restarted_primary(x)} - unread
+    if choice.me not in restarted:
+        return bool(restarted and unread)
     samples = (one.sample for one in choice.instances.values() if one.sample)
     is_behind = any(choice.service.replication.lacks(x.received) for x in samples)
     has_served = bool(choice.rank.stamp or choice.rank.source_stamp)
-    return has_served and (is_behind or any(node != choice.me for node in _unread(choice)))
+    return has_served and (is_behind or bool(unread))
 
 
 def _is_semi_synchronous(choice: PromotionChoice) -> bool:
@@ -71,7 +79,15 @@ def _is_semi_synchronous(choice: PromotionChoice) -> bool:
     return has_position and choice.service.plan.engine == "mariadb"
 
 
+def _has_lost_data(choice: PromotionChoice, node: str) -> bool:
+    if (one := choice.instances.get(node)) is None:
+        return False
+    return not matches(choice.record, node, one.rank) or is_emptied(choice, node)
+
+
 def _may_have_lost(choice: PromotionChoice, node: str) -> bool:
+    if not choice.rank.newest:
+        return False  # no reachable server has ever seen a primary
     _, rank, sample = choice.instances[node]
     has_ended = rank.ended >= max(rank.generation, choice.record.generation)
     return not (rank.is_live or (has_ended and sample and total(sample.applied) >= rank.end))

@@ -110,6 +110,16 @@ class DataRank(NamedTuple):
     are sent and stored only if it is set, and not up to 0.5.0."""
     end: int = 0
     """The `total` of a position that includes all commits which it has confirmed by then."""
+    recovered: int = 0
+    """The generation that followed the last restart of a MariaDB primary; see `gtid_domains`. This
+    and `domains` are sent and stored only if it is set, and not up to 0.5.0."""
+    domains: Mapping[str, int] = {}
+    """The GTID domains that it then had, each with the last `recovered` at which it was missing."""
+
+    @property
+    def trimmed(self) -> tuple[object, ...]:
+        """The items without the optional ones at the end that are not set."""
+        return self if self.recovered else self[: -2 if self.ended else -4 if self.side else -5]
 
 
 class ServiceRecord(NamedTuple):
@@ -295,7 +305,7 @@ class ServicesPayload(NamedTuple):
     @property
     def text(self) -> str:
         """This state as JSON in printable ASCII."""
-        ranks = {n: x if x.ended else x[: -2 if x.side else -3] for n, x in self.ranks.items()}
+        ranks = {name: x.trimmed for name, x in self.ranks.items()}
         records = {
             name: copy if copy.record.is_alone else (copy.record[:-1], *copy[1:])
             for name, copy in self.records.items()
@@ -512,9 +522,9 @@ def _row(items: list[Any]) -> ServiceRow:
 
 def _rank(row: list[Any]) -> DataRank:
     rank = DataRank(*_padded(DataRank(), row, RANK_ITEMS_MIN))
-    if not all(0 <= number <= GENERATION_MAX for number in rank):
+    if not all(0 <= number <= GENERATION_MAX for number in rank[:-1]):
         raise ValueError(row)
-    return rank
+    return rank._replace(domains=_serials({**rank.domains}))
 
 
 def _copy(row: list[Any], *flags: object) -> RecordCopy:

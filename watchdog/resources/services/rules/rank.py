@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from watchdog.observation import Unknown
-from watchdog.resources.services.rules import drbd
+from watchdog.resources.services.rules import drbd, gtid_domains
 from watchdog.resources.services.rules.blockers import Blocker, quoted
 from watchdog.resources.services.rules.evidence import (
     LagLimit,
@@ -196,6 +196,8 @@ def tracked(data: LocalData, facts: DataFacts) -> LocalData:
     service, recorded = facts.service, max(data.recorded, facts.record.generation)
     rank = _with_stamp(_with_restarts(_with_news(data.rank, facts), data.role, facts), facts)
     rank = _with_successor(_with_tampering(rank, service), facts)
+    if service.plan.engine == "mariadb":
+        rank = _with_domains(rank, facts)
     old, data = data.rank, data._replace(rank=rank, recorded=recorded)
     if service.plan.excludes_replicas:
         data = _with_peer_disks(data, facts)
@@ -256,6 +258,30 @@ def _with_tampering(rank: DataRank, service: ServiceState) -> DataRank:
     return rank._replace(
         generation=0, is_live=False, is_source=False, is_syncing=True, stamp=rank.stamp + 2
     )
+
+
+def _with_domains(rank: DataRank, facts: DataFacts) -> DataRank:
+    service, own = facts.service, facts.service.replication
+    if service.status != "running" or not own.is_known or unverified(service, rank):
+        return rank
+    if not facts.leader:
+        record = facts.record
+        others = (x.rank for x in facts.peers.values() if x.row.state == "running")
+        ranks = (rank, *others) if record.is_claim else (rank,)
+        is_due = record.primary == facts.me and any(x.is_source and not x.is_live for x in ranks)
+        return gtid_domains.noted(rank, own, record.generation + 1) if is_due else rank
+    if _has_discarded_domain(rank, facts):
+        generation = 0 if service.has_foreign_data else rank.generation  # until the stamp says so
+        return rank._replace(generation=generation, is_live=False, is_syncing=True)
+    if service.has_foreign_data:
+        return rank
+    primary = facts.peers[facts.leader].rank
+    return rank._replace(recovered=primary.recovered, domains=primary.domains)
+
+
+def _has_discarded_domain(rank: DataRank, facts: DataFacts) -> bool:
+    primary, own = facts.peers.get(facts.leader), facts.service.replication
+    return primary is not None and gtid_domains.has_discarded(rank, own, primary.rank)
 
 
 def _with_peer_disks(data: LocalData, facts: DataFacts) -> LocalData:
@@ -373,7 +399,8 @@ def _as_replica(data: LocalData, facts: DataFacts) -> tuple[DataRank, Role]:
         role = Orphaned(role.progress)
     else:
         return rank, Idle()
-    if is_lagging or not rank.is_syncing or unverified(service, rank) or service.has_foreign_data:
+    is_foreign = service.has_foreign_data or _has_discarded_domain(rank, facts)
+    if is_lagging or not rank.is_syncing or unverified(service, rank) or is_foreign:
         return rank, role
     generation = role.progress.reached(service.replication, rank)
     return _completed(rank, generation) if generation else rank, role
@@ -458,12 +485,14 @@ def _with_end(data: LocalData, facts: DataFacts) -> LocalData:
         if last and last.is_detached and last.received
         if source.is_live or row.state in ("stopping", "stopped")  # its stamp has been checked
     ]
+    ended = rank.generation
     if has_kept_running and own.is_known and own.is_final and not own.has_relay_log:
         ends = [total(own.applied)]
+        ended = ended if facts.record.is_claim else max(ended, facts.record.generation)
     if facts.leader or rank.is_source:
         rank = rank._replace(ended=0, end=0)
     elif ends:
-        rank = rank._replace(ended=rank.generation, end=max(ends))
+        rank = rank._replace(ended=ended, end=max(ends))
     return data._replace(rank=rank, has_kept_running=has_kept_running)
 
 

@@ -124,7 +124,7 @@ class DataStamp(NamedTuple):
     is_source: bool = False
     extent: FileExtent = FileExtent()
     is_foreign: bool = False
-    """The data may differ from that of the first primary, and replication cannot correct that."""
+    """The data may differ from that of the primary, and replication cannot correct that."""
     cover: StampCover = StampCover()
     modified_ms: int = 0
     """When the files of the stopped server were last modified, or 0. This is not stored."""

@@ -71,11 +71,12 @@ def test_a_replica_that_has_lost_its_relay_log_does_not_replace_the_restarted_pr
     assert why(restarted(G, at(5)), at(9)) == "OLDER_DATA"
     assert why(restarted(G, at(5)), UNREAD) == "POSITION_PENDING"
     assert not why(restarted(G, at(9)), at(9))
-    assert not why(restarted(G, at(5)), at(9), EARLIER)
+    assert why(restarted(G, at(5)), at(9), EARLIER) == "RELAY_LOG_LOST"
+    assert not why(restarted(G, at(5), ended=G, end=5), at(9), EARLIER)
     assert not why(live(G, at(5)), at(9))
 
 
-def test_mariadb_needs_the_position_of_the_primary_or_of_all_listed_replicas():
+def test_mariadb_needs_the_position_of_the_primary_or_of_all_other_servers():
     def why(*others, **facts):
         return cause(decided(mariadb(live(G, at(8)), *others, **facts)).why)
 
@@ -83,13 +84,17 @@ def test_mariadb_needs_the_position_of_the_primary_or_of_all_listed_replicas():
     assert why(crashed, absent="c") == why(absent="bc") == "NODES_ABSENT"
     assert why(crashed, restarted(G, UNREAD, "stopped")) == "NODES_ABSENT"
     assert not why(crashed, live(G, at(8)))
-    assert not why(crashed, absent="c", replicas="a")
+    assert why(crashed, absent="c", replicas="a") == "NODES_ABSENT"
+    assert why(crashed, restarted(G - 1, at(5)), replicas="a") == "RELAY_LOG_LOST"
+    assert why(crashed, live(EARLIER, at(9), is_syncing=True), replicas="a") == "OLDER_DATA"
+    assert why(restarted(0, at(3)), absent="c") == "NODES_ABSENT"
+    assert not why(restarted(0, at(3)), live(G, at(8)))
     assert not why(live(G, at(8), is_source=True), absent="c")
 
 
 def test_a_crashed_primary_starts_if_the_replicas_need_its_position():
     instances = restarted(G, UNREAD, "stopped", is_source=True), live(G, at(8))
-    assert must_stay_stopped(mariadb(*instances, primary="a", replicas="b", absent="c"))
+    assert must_stay_stopped(mariadb(*instances, primary="a", replicas="b"))
     assert not must_stay_stopped(mariadb(*instances, primary="a", replicas="bc", absent="c"))
 
 
@@ -98,6 +103,8 @@ def test_a_restarted_primary_skips_the_gtids_that_another_server_may_have():
     assert must_skip_gtids(mariadb(own, absent="b"))
     assert must_skip_gtids(mariadb(own, restarted(G, UNREAD, "stopped")))
     assert must_skip_gtids(mariadb(own, live(G, at(9))))
+    assert must_skip_gtids(mariadb(live(G, at(8)), own, absent="c"))
+    assert not must_skip_gtids(mariadb(live(G, at(8)), own))
     assert not must_skip_gtids(mariadb(own, live(G, at(8))))
     assert not must_skip_gtids(mariadb(restarted(G, at(8), stamp=5), absent="b"))
     assert not must_skip_gtids(mariadb(live(G, at(8), is_source=True, stamp=5), absent="b"))
@@ -126,3 +133,16 @@ def test_skipped_gtids_and_unconfirmed_commits_are_not_reported_as_a_certain_los
     assert text(9).endswith("but may not have acknowledged")
     assert text(9, received=9).endswith("1 transaction that the old primary wrote")
     assert text(100_010).endswith("100,002 GTIDs that the old primary wrote or skipped")
+
+
+@pytest.mark.parametrize("claimant", ["a", "c"])
+def test_the_first_promotion_goes_ahead_even_if_another_claimant_has_failed(claimant):
+    new = restarted(0, at(0, is_empty=True), newest=0, saved=0, stamp=0)
+    claim = ServiceRecord(G, 1, 0, claimant, ("a", "b"), is_claim=True)
+    assert not decided(mariadb(new, new, absent="c")._replace(record=claim)).why
+
+
+def test_the_noted_domains_reach_the_peers():
+    sent = ServicesPayload(ranks={"db": live(recovered=G, domains={"7": 3}).rank})
+    assert read(sent.text).ranks == sent.ranks
+    assert read(sent.text.replace('"7":3', '"7":"3"')) is None
