@@ -92,7 +92,8 @@ ErrorEvent = Literal[
     # written. Or that state file or the message to the peers has no room for the records of stray
     # instances
     "services_not_stored",
-    # a replica was promoted although it lacks some writes
+    # a replica was promoted although it lacks some writes; with semi-synchronous MariaDB, they may
+    # never have been acknowledged
     "service_writes_lost",
     # see `SERVICE_STOP_FAILED` and `FENCE_FAILED`; the action is retried
     "service_stop_failed",
