@@ -3,6 +3,7 @@
 import pytest
 
 from tests.simulation.services.data import DataDirectory
+from tests.simulation.services.data import extended
 from tests.simulation.services.mix import MARIADB, MARIADB_FALLBACK
 from tests.simulation.services.scenarios import TAKEOVER_NS, Scenario, run_scenario
 from watchdog.core.maintenance import DRAIN
@@ -165,5 +166,19 @@ def test_a_replica_with_a_domain_that_recovery_has_discarded_must_be_rebuilt(run
         world.advance(10 * SECOND)
         assert primary.machine.keeper.stored_record.lists(replica.name) != is_discarded
         assert replica.data.stamp.is_foreign == is_discarded
+
+    run(story, "2w")
+
+
+@pytest.mark.parametrize("delay_ms", [0, 1500])
+def test_a_replica_that_has_written_a_transaction_of_its_own_is_not_promoted(run, delay_ms):
+    def story(world, primary, replica):
+        replica.reset_replica()
+        replica.data.written = extended(replica.data.written, replica.id)
+        errant = replica.data.written[-1]
+        world.advance(delay_ms * SECOND // 1000)
+        primary.kill()
+        assert world.wait_until(lambda: world.primary, 2 * TAKEOVER_NS), world.describe()
+        assert not errant.is_in(world.primary.data.written), world.describe()
 
     run(story, "2w")

@@ -126,6 +126,7 @@ class Mariadb(Server):
             "written": gtid_of(written),
             "applied": ",".join(f"0-{server}-{number}" for server, number in last.items()),
             "is_writable": str(int(run.is_primary)),
+            "server_id": str(self.id),
         }
         status |= {key: status[key] + self.other_gtids for key in ("written", "applied")}
         if not self.is_configured:

@@ -487,15 +487,18 @@ class ReplicationWatch:
             self._apply(reading._replace(flushed=flushed, script_ms=script_ms))
 
     def _check_origin(self, sample: ReplicationSample) -> bool:
-        """Return True if this Redis must lose its rank."""
+        """Return True if this replica must lose its rank."""
         service, choice, found = self._service, self._choice, self._service.reading.is_tampered
         if isinstance(self._server, RedisServer) and sample.is_known and choice:
             before, self._origin = self._origin, self._server.origin
             servers = self._planner.election.servers
             found |= tampering.is_tampered(service, choice, before, self._origin, servers)
+        if isinstance(self._server, MariadbServer) and sample.is_known and choice:
+            found |= tampering.has_errant_writes(choice, self._server.own_writes)
         if not (found and self._rank.generation) or self._rank.is_forced:
             return False
-        self._log.warning("service_not_following", service=self._name, why=TAMPERED)
+        why = TAMPERED if service.plan.is_redis else ERRANT
+        self._log.warning("service_not_following", service=self._name, why=why)
         self._wake()
         return True
 

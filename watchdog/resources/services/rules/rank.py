@@ -389,7 +389,7 @@ def _as_replica(data: LocalData, facts: DataFacts) -> tuple[DataRank, Role]:
     is_lagging = any(facts.me in peer.row.lagging.split() for peer in facts.peers.values())
     if is_lagging:
         rank = rank._replace(is_syncing=True)
-    if rank.is_forced:
+    if rank.is_forced or service.reading.is_tampered:  # its progress so far no longer counts
         role = Idle()
     if isinstance(role, Replicating) and rank.is_live and not rank.is_syncing:
         rank, role = _kept_up(rank, role, facts, has_stalled=facts.now - data.now >= STALL_MS)

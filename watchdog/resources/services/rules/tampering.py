@@ -1,14 +1,14 @@
-"""Notices that someone else has changed the role or the source of a Redis replica.
+"""Notices that someone else has changed the role, the source or the data of a replica.
 
-Its data may then be anything, so it loses its rank until it has copied a primary again. It has
-another replication ID by then, which makes that a full copy.
+Its data may then be anything, so it loses its rank until it has copied a primary again. Redis has
+another replication ID by then, which makes that a full copy. MariaDB must be rebuilt.
 """
 
 from collections.abc import Mapping
 from typing import NamedTuple
 
 from watchdog.resources.services.rules.choice import PromotionChoice
-from watchdog.resources.services.rules.state import ServiceState
+from watchdog.resources.services.rules.state import Position, ServiceState, missing
 
 
 class Origin(NamedTuple):
@@ -28,8 +28,7 @@ def is_tampered(
     origin: Origin,
     servers: Mapping[str, str],
 ) -> bool:
-    rank = choice.rank
-    is_replica = rank.is_live and not rank.is_source and choice.record.primary != choice.me
+    rank, is_replica = choice.rank, _is_replica(choice)
     if service.epoch or not (service.status == "running" or is_replica):
         return False  # our own start or promotion, possibly that of an earlier runner
     if origin.is_writable:
@@ -44,3 +43,13 @@ def is_tampered(
         return is_foreign and bool(servers)
     # A syncing replica can get the ID of a primary that fails before it has reported that.
     return is_replica and not rank.is_syncing and before.stream not in ("", origin.stream)
+
+
+def has_errant_writes(choice: PromotionChoice, own_writes: Position) -> bool:
+    """Return True if a MariaDB replica has `own_writes` that its primary did not have."""
+    source = choice.source_position
+    return _is_replica(choice) and bool(source and missing(own_writes, source))
+
+
+def _is_replica(choice: PromotionChoice) -> bool:
+    return choice.rank.is_live and not choice.rank.is_source and choice.record.primary != choice.me
