@@ -2,8 +2,7 @@
 
 import pytest
 
-from tests.simulation.services.data import DataDirectory
-from tests.simulation.services.data import extended
+from tests.simulation.services.data import DataDirectory, extended
 from tests.simulation.services.mix import MARIADB, MARIADB_FALLBACK
 from tests.simulation.services.scenarios import TAKEOVER_NS, Scenario, run_scenario
 from watchdog.core.maintenance import DRAIN
