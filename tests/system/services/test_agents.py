@@ -271,6 +271,7 @@ def test_redis_is_promoted_at_the_vip_and_the_other_one_follows() -> None:
         assert ask(lab, second, "redis-cli", "get", "late") == "kept"
         facts = ask(lab, second, "redis-cli", "info", "server").split()
         run_id = next(fact for fact in facts if fact.startswith("run_id:"))
+        wait_complete(lab, second, first)
         lab.cluster.cut(second)
         lab.wait(lambda: lab.row(first, "redis").get("state") == "promoted")
         assert run_id not in ask(lab, second, "redis-cli", "info", "server")
