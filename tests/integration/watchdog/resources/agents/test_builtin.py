@@ -15,6 +15,8 @@ from watchdog.resources.agents.driver import Launch
 from watchdog.resources.agents.server_process import ServerProcess
 from watchdog.resources.services.rules.health import Health, NotServingError
 
+pytestmark = pytest.mark.needs("user_name")  # a server is launched as a named user
+
 PLAN = ServicePlan(
     *("db", "builtin:redis", "builtin", "redis", {"password": "hunter2"}),
     where="promoted",
