@@ -26,7 +26,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from watchdog.config.errors import OptionPath, OptionProblem
-from watchdog.config.local.builtin_agents import builtin_warnings, default_unit
+from watchdog.config.local.builtin_agents import OCF_PARAMETER_HINTS, builtin_warnings, default_unit
 from watchdog.config.schema import Config, plain_values
 from watchdog.config.service_rules import is_on_shared_storage, start_order
 from watchdog.config.service_schema import AgentName, ServiceConfig
@@ -372,9 +372,10 @@ def _file_problem(path: OptionPath, what: str, file: str) -> OptionProblem | Non
 def _unknown_parameters(
     path: OptionPath, agent: str, explicit: Collection[str], meta: AgentMetadata
 ) -> Iterator[OptionProblem]:
+    hints = OCF_PARAMETER_HINTS.get(agent, {})
     for key in explicit:
         if key not in meta.parameters:
-            hint = _similar(key, meta.parameters) + _listed(meta)
+            hint = hints.get(key) or _similar(key, meta.parameters) + _listed(meta)
             why = "the agent would ignore it"
             yield OptionProblem((*path, key), f"{agent} has no parameter `{key}`", why, hint)
 

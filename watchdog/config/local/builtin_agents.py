@@ -19,6 +19,27 @@ from watchdog.resources.agents.systemd import ShownUnit
 UNIT_DIRECTORIES: Final = [f"/{x}/systemd/system" for x in ("etc", "run", "usr/lib", "lib")]
 IMPLIED_FILES: Final = ("/etc/my.cnf", "/etc/mysql/my.cnf")
 """The configuration files that a unit's server reads without an argument."""
+OCF_PARAMETER_HINTS: Final = {
+    "builtin:redis": {
+        "client_bin": "remove it",
+        "pidfile_name": "remove it",
+        "socket_name": "remove it; if clients use that socket, set `unixsocket` in redis.conf",
+        "tunnel_host": "remove it, and encrypt with `tls-replication` in redis.conf",
+        "tunnel_port_map": "remove it, and encrypt with `tls-replication` in redis.conf",
+        "wait_last_known_master": "remove it",
+    },
+    "builtin:mariadb": {
+        "test_user": "rename it to `admin_user`",
+        "test_passwd": "rename it to `admin_passwd`",
+        "datadir": "move it into the server's configuration file",
+        "log": "move it into the server's configuration file, as `log_error`",
+        "additional_parameters": "move these options into the server's configuration file",
+        **dict.fromkeys(
+            ("node_list", "pid", "group", "test_table", "enable_creation"), "remove it"
+        ),
+    },
+}
+"""What to do with each parameter that only the OCF agent has."""
 
 
 def default_unit(engine: str, params: Mapping[str, str]) -> str:

@@ -40,3 +40,12 @@ def test_the_unit_is_found_although_systemd_does_not_answer(tmp_path, monkeypatc
     assert [builtin_agents.default_unit("redis", x) for x in params] == ["valkey.service"] * 2 + [
         ""
     ]
+
+
+def test_an_ocf_parameter_that_must_not_simply_be_removed_names_its_replacement(tmp_path):
+    params = 'params = { replication_user = "repl", test_user = "admin", datadir = "/srv/db" }'
+    config = loaded(tmp_path, REDIS.replace("builtin:redis", "builtin:mariadb") + params).config
+    assert [x.hint for x in service_problems(config, "alpha")] == [
+        "rename it to `admin_user`",
+        "move it into the server's configuration file",
+    ]
