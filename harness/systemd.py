@@ -120,6 +120,13 @@ class Systemd:
                     return int(folder.name)
         raise AssertionError(f"no main process {inner}")
 
+    def freeze_sentinel(self, unit: str = UNIT) -> str:
+        """Leave the clean-up after a kill of `unit` to its ExecStopPost. Return the inner pid."""
+        guardian = self.run("systemctl", "show", "-P", "MainPID", unit).strip()
+        pid = self.run("pgrep", "-P", guardian, "-x", "qd-sentinel").strip()
+        self.run("kill", "-STOP", pid)
+        return pid
+
     def _is_ours(self, folder: Path) -> bool:
         mine = (Path(f"/proc/{self.pid}") / "ns/pid").readlink()
         return (folder / "ns/pid").readlink() == mine

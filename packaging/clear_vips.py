@@ -275,6 +275,15 @@ def kill_resources(directory: str) -> str:
     return left
 
 
+def kill_sentinel(directory: str) -> None:
+    """The sentinel runs outside the unit, so systemd does not kill one that hangs."""
+    with contextlib.suppress(ImportError):  # removing a VIP must work without these modules
+        from watchdog.guardian import directories, sentinel_cgroup  # noqa: PLC0415
+
+        if not directories.is_running(directory):
+            sentinel_cgroup.clear(directory)
+
+
 def main(file: str) -> int:
     """Remove the VIPs, the server, the services and the gate. Return 0 if nothing remains."""
     try:
@@ -288,6 +297,7 @@ def main(file: str) -> int:
     # After the VIPs, because a killed server may take seconds to exit.
     has_server = config.get("postgresql") or config.get("service") or stored is not None
     left = kill_resources(data_dir(config)) if has_server else ""
+    kill_sentinel(data_dir(config))
     if left:
         log(f"COULD NOT KILL {left}")
         kept.append(left)

@@ -121,6 +121,7 @@ def test_a_primary_stops_when_all_daemon_processes_are_killed(machines: dict[str
     alpha.wait("the VIP", lambda: ask(beta, "select 1", VIP) == "1")
     ask(beta, "create table rows (n int)", VIP)
     before = postmaster(alpha)
+    alpha.freeze_sentinel()
     alpha.run("systemctl", "kill", "--signal=KILL", "--kill-whom=all", UNIT)
     alpha.wait(
         "the clean-up", lambda: "clear_vips: killed processes of the database" in alpha.log()
@@ -155,6 +156,7 @@ def test_a_pause_allows_restarts_but_not_the_start_of_a_primary_that_was_killed(
     alpha.wait("the standby", lambda: ask(alpha, "select state from pg_stat_replication"), 60)
     (alpha.root / f"run/systemd/system/{UNIT}.d/down.conf").write_text("[Service]\nRestart=no\n")
     alpha.run("systemctl", "daemon-reload")
+    alpha.freeze_sentinel()
     alpha.run("systemctl", "kill", "--signal=KILL", "--kill-whom=all", UNIT)
     beta.wait("a new primary", lambda: ask(beta, "select pg_is_in_recovery()") == "f", 60)
     for tool in tools:

@@ -219,6 +219,7 @@ def test_a_second_cluster_runs_beside_the_first(machine: Systemd) -> None:
     machine.run("systemctl", "reload", "quorumdog@db")
     assert "alpha has reloaded /etc/quorumdog/db/quorumdog.conf" in machine.log()
     assert state.stat().st_uid == owner
+    machine.freeze_sentinel("quorumdog@db")
     machine.run("systemctl", "kill", "--signal=KILL", "--kill-whom=all", "quorumdog@db")
     machine.wait("cleared", lambda: f"clear_vips: removed {OTHER_VIP}/24" in machine.log())
     machine.wait("the second VIP again", has_other)
@@ -253,11 +254,29 @@ def test_a_hung_guardian_is_killed_and_restarted(machine: Systemd) -> None:
 
 def test_vips_are_cleared_after_the_whole_unit_is_killed(machine: Systemd) -> None:
     """Guardian, sentinel and node at once: ExecStopPost is the last that can act."""
-    # systemd signals them one by one, so the sentinel could act before its turn.
+    sentinel = machine.freeze_sentinel()
     machine.run("systemctl", "kill", "--signal=STOP", "--kill-whom=all", UNIT)
     machine.run("systemctl", "kill", "--signal=KILL", "--kill-whom=all", UNIT)
     machine.wait("restarted", lambda: machine.property("NRestarts") == "2")
     assert f"clear_vips: removed {VIP}/24" in machine.log()
+    assert sentinel not in machine.run("ps", "-eo", "pid=").split()
+    wait_on(machine)
+
+
+def test_the_sentinel_survives_the_unit_and_acts_before_a_slow_clean_up(machine: Systemd) -> None:
+    slow = machine.root / f"run/systemd/system/{UNIT}.d/slow.conf"
+    slow.parent.mkdir(parents=True, exist_ok=True)
+    slow.write_text("[Service]\nExecStopPost=\nExecStopPost=/bin/sleep 25\n")
+    machine.run("systemctl", "daemon-reload")
+    sentinel, logged = machine.freeze_sentinel(), len(machine.log())
+    os.kill(machine.guardian(), signal.SIGKILL)
+    machine.wait("the unit's kill", lambda: machine.property("SubState") == "stop-post")
+    machine.run("kill", "-CONT", sentinel)
+    machine.wait("the sentinel", lambda: "reason_code=guardian_lost" in machine.log()[logged:])
+    assert not machine.has_vip()
+    machine.run("kill", machine.property("ControlPID"))
+    slow.unlink()
+    machine.run("systemctl", "daemon-reload")
     wait_on(machine)
 
 
@@ -267,6 +286,7 @@ def test_a_stopped_service_leaves_nothing(machine: Systemd) -> None:
     assert not machine.has_vip()
     assert "quorumdog" not in machine.run("nft", "list", "tables")
     assert "sleep 1000" not in machine.run("ps", "-weo", "args")
+    assert "quorumdog-sentinel" not in machine.run("ls", "/sys/fs/cgroup")
     assert list((machine.root / "run/quorumdog").iterdir()) == []
     assert machine.property("Result") == "success"
 

@@ -25,6 +25,7 @@ from watchdog.guardian import (
     machine_reset,
     scheduling,
     sentinel,
+    sentinel_cgroup,
     systemd_notify,
 )
 from watchdog.guardian.history_process import HistoryProcess
@@ -217,6 +218,7 @@ def _run(
     are_vips_gone = _clean_up(plan, guardian.machine, log)
     if guardian.machine.needs_subreaper:
         libc.become_subreaper()
+    sentinel_cgroup.clear(plan.node.data_dir)
     node_lock, killed = directories.take_node_lock(plan.node.data_dir, plan.node.run_dir, inherited)
     for pid in killed:
         log.warning("orphan_killed", pid=pid)
@@ -276,7 +278,9 @@ def _fork_sentinel(
     # Fork even without VIPs and hooks: a reload may add some, and then it is too late to fork.
     if plan.node.is_witness and not sentinel.is_needed(plan):
         return None
-    return sentinel.start(plan, tag, node_lock, guardian_lock, mark, entries)
+    started = sentinel.start(plan, tag, node_lock, guardian_lock, mark, entries)
+    sentinel_cgroup.move_out_of_unit(plan.node.data_dir, started.pid)
+    return started
 
 
 def _write_run_record(

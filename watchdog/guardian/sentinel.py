@@ -251,7 +251,7 @@ PRIORITY: Final = 11
 FAST_RETRIES: Final = 50
 FAST_RETRY_NS: Final = MS
 """The interval between the first attempts to clean up after a dead guardian. It is short, because
-systemd may soon kill the sentinel too."""
+the peers wait for the exit release."""
 RETRY_NS: Final = 50 * MS
 LOG_GAP_NS: Final = SECOND
 COUNT_SIZE: Final = 8
