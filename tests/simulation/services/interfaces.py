@@ -150,7 +150,7 @@ REPLACEMENTS: Final[tuple[tuple[Any, str, Any], ...]] = (
     (stamp_file, "extent_of", _extent_of),
     (drivers, "closing", nullcontext),  # the model has only one session
     (builtin, "while_alive", while_alive),
-    (redis_config, "read", lambda *_: {}),
+    (redis_config, "read", lambda *_, **__: {}),
     (RedisServer, "trim_log", _nothing),
     (RedisServer, "_send", _ask_server),
     (MariadbServer, "_query", _ask_server),

@@ -25,6 +25,7 @@ class Redis(Server):
         self._has_backlog = False
         """Until a server has replicated, its offset does not advance."""
         self._sync_ns = 0
+        self.replica_read_only = True
         super().start()
 
     def promote(self) -> None:
@@ -55,6 +56,9 @@ class Redis(Server):
             case ["REPLICAOF", "NO", "ONE"]:
                 if not self.is_primary:
                     self.promote()
+            case ["REPLICAOF", "NO", "ONE", "REPLICAOF", _, "0"]:  # no client runs in between
+                self._former, self._stream = (self._stream, self._offset), self._new_id()
+                self.follow(None)
             case ["SLAVEOF" | "REPLICAOF", host, port]:
                 self.follow(None if port == "0" else self.peer(host))
             case ["SHUTDOWN", *_]:
@@ -70,6 +74,7 @@ class Redis(Server):
         source = self.process.source
         host, port = (source.machine.address, 6379) if source else ("127.0.0.1", 0)
         replica = ["role:slave", link, f"master_host:{host}", f"master_port:{port}"]
+        replica.append(f"slave_read_only:{self.replica_read_only:d}")
         return [
             *(["role:master"] if self.is_primary else replica),
             *(self.disk_errors if self.is_disk_full else ()),

@@ -36,7 +36,7 @@ tls-ca-cert-file ../pem
 
 class Node:
     def __init__(self, home, run, lines, params):
-        self.home, self._run = home, run
+        self.home, self.run = home, run
         home.mkdir()
         (home / "conf").write_text(f"dir {home}\nbind {ADDRESSES[home.name]}\n{lines}\n")
         own = {"config": f"{home}/conf", "rundir": str(home), "user": home.owner()}
@@ -51,7 +51,7 @@ class Node:
     def attempt(self, action):
         """`action` can also be a notification, such as "post promote a"."""
         event = CloneEvent(*action.split()) if " " in action else None
-        return self._run(self._agent.act("notify" if event else action, WAIT_S * 1000, event))
+        return self.run(self._agent.act("notify" if event else action, WAIT_S * 1000, event))
 
     def do(self, *actions):
         for action in actions:
@@ -136,6 +136,39 @@ def test_a_role_that_config_rewrite_has_stored_is_ignored(pair):
         node.do("stop", "start")
         assert node.say("ROLE").split()[:3] == ["slave", "127.0.0.1", "0"]
         assert (node.say("INCR key")[:8], node.say("GET key")) == ("READONLY", "1")
+
+
+@pytest.mark.parametrize(("line", "copies"), [("save 900 1", 0), ("appendonly yes", 1)])
+def test_a_restarted_replica_needs_a_full_copy_only_if_it_has_loaded_a_log(pair, line, copies):
+    a, b = pair(line)
+    replicate(a, b)
+    b.do("stop", "start", "post promote a")
+    assert f"sync_full:{1 + copies}" in a.say("INFO stats").split()
+
+
+@pytest.mark.parametrize("is_reverted", [False, True])
+def test_the_writes_of_a_writable_replica_are_discarded(pair, is_reverted):
+    a, b = pair("save 900 1")
+    replicate(a, b)
+    b.say("CONFIG SET replica-read-only no")
+    assert b.say("INCR key") == "2"
+    assert "replica-read-only yes" in b.attempt("monitor").text
+    b.run(b.client.sample())
+    assert b.client.origin.is_writable
+    if is_reverted:
+        b.say("CONFIG SET replica-read-only yes")
+    else:
+        b.do("stop", "start")
+    b.do("monitor", "post promote a")
+    assert b.say("GET key") == "1"
+
+
+def test_a_demoted_server_is_read_only_although_someone_has_turned_that_off(pair):
+    a, _ = pair()
+    a.do("start", "promote")
+    a.say("CONFIG SET replica-read-only no")
+    a.do("monitor", "demote", "monitor")
+    assert a.say("INCR key").startswith("READONLY")
 
 
 def test_a_primary_that_returns_empty_is_not_copied(pair, monkeypatch):

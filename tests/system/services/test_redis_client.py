@@ -100,6 +100,19 @@ def test_a_refused_login_names_the_parameters_but_not_the_password(start, line):
         asyncio.run(start(line, acl_user="dog").client.sample())
 
 
+def test_the_ocf_agent_may_have_a_relative_include_and_a_writable_replica(connect, tmp_path):
+    """That agent starts the server in `rundir`."""
+    (tmp_path / "conf").write_text("include more\nport 0\nunixsocket redis.sock\nrequirepass x\n")
+    (tmp_path / "more").write_text("replicaof 127.0.0.1 0\nreplica-read-only no\n")
+    with running("redis-server", tmp_path / "conf", cwd=tmp_path):
+        wait_for_socket(tmp_path / "redis.sock")
+        server = connect({"rundir": str(tmp_path), "config": str(tmp_path / "conf")})
+        asyncio.run(server.reject_writes())
+        assert asyncio.run(server.sample()) == asyncio.run(server.sample())
+        assert not server.origin.is_writable
+        assert asyncio.run(server.fields())["slave_read_only"] == "0"
+
+
 def test_a_full_server_answers_the_kept_connection_even_after_timeouts(start):
     redis = start()
     assert redis.health() is Health.SERVING

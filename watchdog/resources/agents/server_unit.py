@@ -17,6 +17,7 @@ from watchdog.resources.agents.systemd import unit_names, unit_properties
 
 DIRECTORY: Final = Path("/etc/systemd/system")
 NAME: Final = "zz-quorumdog-server.conf"
+FILE_PROPERTIES: Final = "Id,LoadState,FragmentPath,DropInPaths,NeedDaemonReload"
 TEXT: Final = """\
 # quorumdog decides which server accepts writes, so this one starts read-only.
 # To use it without quorumdog, delete this file and run `systemctl daemon-reload`.
@@ -52,6 +53,13 @@ def with_options(command: str, options: Sequence[str]) -> str:
 async def own_command(unit: str) -> str:
     """Return the command of `unit` without our drop-in. Raises OSError."""
     return _own_command(await _show(unit))
+
+
+async def user_and_groups(unit: str) -> tuple[str, list[str]]:
+    """Return the `User=` of `unit`, or "", and the groups that it adds. Raises OSError."""
+    shown = await _show(unit, "User,Group,SupplementaryGroups")
+    groups = f"{shown.get('Group', '')} {shown.get('SupplementaryGroups', '')}"
+    return shown.get("User", ""), groups.split()
 
 
 async def impose(unit: str, options: Sequence[str]) -> None:
@@ -103,6 +111,6 @@ def _sync(path: Path) -> None:
         os.close(descriptor)
 
 
-async def _show(unit: str) -> dict[str, str]:
-    option = "--property=Id,LoadState,FragmentPath,DropInPaths,NeedDaemonReload"
+async def _show(unit: str, names: str = FILE_PROPERTIES) -> dict[str, str]:
+    option = f"--property={names}"
     return unit_properties(await output_of("systemctl", "show", option, "--", unit))

@@ -66,7 +66,11 @@ class RedisServer:
         self._rejected: int | None = None
 
     async def config(self) -> redis_config.Config:
-        return await asyncio.to_thread(redis_config.read, self._paths.config, self._paths.user)
+        """The OCF agent ignores the includes, so none of them may prevent a login."""
+        paths, plan = self._paths, self._plan
+        return await asyncio.to_thread(
+            redis_config.read, paths.config, paths.user, plan.unit, with_includes=plan.is_builtin
+        )
 
     @property
     def _paths(self) -> redis_config.Installation:
@@ -152,7 +156,10 @@ class RedisServer:
             and BLOCKED.search(await self._ask("CLIENT LIST TYPE master", tolerated="-ERR"))
         ):
             received, why = {key: int(read[1])}, "it is paused by CLIENT PAUSE"
-        self.origin = await self._origin(key, dict(FIELD.findall(info)))
+        self.origin = await self._origin(key, fields := dict(FIELD.findall(info)))
+        if self._plan.is_builtin and is_writable_replica(fields):  # with OCF, it may be intended
+            await self._leave_history()
+            self.origin = self.origin._replace(is_writable=True)
         return ReplicationSample(
             received,
             position,
@@ -163,6 +170,14 @@ class RedisServer:
             is_volatile="\naof_enabled:0" in info,
             is_rewriting=bool(REWRITING.search(info)),
         )
+
+    async def _leave_history(self) -> None:
+        """Give a writable replica a new replication ID, so that it needs a full copy.
+
+        Its own writes change neither its ID nor its offset, so it would pass for complete again,
+        even after a restart from a snapshot. This cannot wait: the setting may soon be reverted.
+        """
+        await self._ask(f"REPLICAOF NO ONE\r\nREPLICAOF {' '.join(NO_SOURCE)}")
 
     async def _origin(self, stream: str, fields: dict[str, str]) -> Origin:
         host, is_linked = fields.get("master_host", ""), fields.get("master_link_status") == "up"
@@ -192,7 +207,7 @@ class RedisServer:
     async def trim_log(self) -> int:
         """Prepare a start after a power failure. Return the number of zero bytes removed."""
         config = self._paths.config
-        return await asyncio.to_thread(redis_log.trim, config, self._paths.user)
+        return await asyncio.to_thread(redis_log.trim, config, self._paths.user, self._plan.unit)
 
     async def settings(self) -> dict[str, str]:
         return {name: await self._setting(name) for name in durability.REDIS_SETTINGS}
@@ -216,6 +231,8 @@ class RedisServer:
         This must happen before the OCF agent runs. The agent issues its own CLIENT PAUSE for all
         commands, and Redis would merge that pause with the one from `block_writes`.
         """
+        if self._plan.is_builtin and await self._setting(durability.READ_ONLY) == "no":
+            await self._ask(f"CONFIG SET {durability.READ_ONLY} yes", tolerated=("-ERR", "-NOPERM"))
         await self.replicate_from(*NO_SOURCE)
 
     async def unblock_writes(self) -> None:
@@ -324,6 +341,10 @@ class RedisServer:
             raise PermissionError(
                 f"Redis refuses the login of user {user or 'default'}; check {source}"
             )
+
+
+def is_writable_replica(fields: dict[str, str]) -> bool:
+    return fields.get("slave_read_only") == "0"
 
 
 def _check_serving(reply: str) -> None:

@@ -4,7 +4,9 @@ The files hold passwords, so no error quotes a line. They belong to the server's
 number and size are limited, and they cannot lead to a file that this account may not read.
 """
 
+import asyncio
 import glob
+import io
 import os
 import re
 from collections.abc import Iterator, Mapping
@@ -12,11 +14,14 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from watchdog.plan.services import ServicePlan
+from watchdog.resources.agents import server_unit
 from watchdog.resources.services import file_access
 
 CONFIGS: Final = ("/etc/redis.conf", "/etc/redis/redis.conf", "/etc/valkey/valkey.conf")
-FILES_MAX: Final = 100
-FILE_SIZE_MAX: Final = 1 << 22
+DEPTH_MAX: Final = 16
+TOTAL_SIZE_MAX: Final = 1 << 26
+FILE_COST_MIN: Final = 1 << 13
+"""Each file counts as at least this large, which limits their number."""
 WORD: Final = re.compile(rb"""\s*+([^\s"']*+)(?:"((?:\\.|[^"\\])*+)"|'((?:\\'|[^'])*+)')?(?!\S)""")
 ESCAPE: Final = re.compile(rb"\\(?:x([0-9a-fA-F]{2})|(.))")
 CONTROLS: Final = {b"n": b"\n", b"r": b"\r", b"t": b"\t", b"b": b"\b", b"a": b"\a"}
@@ -52,11 +57,14 @@ def replication_port(config: Config) -> str:
     return config.get("tls-port", "0") if has_tls else config.get("port", "6379")
 
 
-def read(path: Path, user: str) -> Config:
-    """Read `path` with the files that it includes. Raises OSError."""
-    found: dict[str, str] = {}
-    _load(path, found, iter(range(1, FILES_MAX)), user, is_trusted=True)
-    return found
+def read(path: Path, user: str, unit: str = "", *, with_includes: bool = True) -> Config:
+    """Read the configuration of a server that runs as `user`, or in `unit`.
+
+    Call it outside the event loop's thread. Raises OSError.
+    """
+    reader = _Reader(user, unit, with_includes=with_includes)
+    reader.load(path, 0, is_trusted=True)
+    return reader.found
 
 
 def words_of(line: bytes) -> list[str]:
@@ -76,33 +84,56 @@ def _unescaped(escape: re.Match[bytes]) -> bytes:
     return bytes([int(escape[1], 16)]) if escape[1] else CONTROLS.get(escape[2], escape[2])
 
 
-def _load(
-    path: Path, found: dict[str, str], budget: Iterator[int], user: str, *, is_trusted: bool
-) -> None:
-    with open(path, "rb", opener=lambda name, flags: os.open(name, flags | os.O_NONBLOCK)) as file:
-        is_trusted = is_trusted and file_access.is_protected(file.fileno(), path)
-        if not (is_trusted or file_access.is_readable(file.fileno(), user)):
-            raise OSError(
-                f"the user {user} cannot read {path}; check the owner and mode of that file and "
-                "its directories, or set the parameter `user` to the server's account"
-            )
-        lines = (file.read(FILE_SIZE_MAX) or b"").split(b"\n")
-    for line in lines:
-        if line.lstrip().startswith(b"#") or len(words := words_of(line)) < 2:
-            continue
-        name, value = words[0].lower(), words[1]
-        if name == "include":
-            for other in _included(Path(found.get("dir", ""), value)):
-                if not (other.is_absolute() and other.exists() and next(budget, 0)):
-                    raise OSError(
-                        f"cannot follow `include {value}` in {path}; give it the absolute path "
-                        "of a file that exists, and does not include itself"
-                    )
-                _load(other, found, budget, user, is_trusted=is_trusted)
-        elif name == "rename-command":
-            found[f"{name} {value.lower()}"] = words[-1]
-        else:  # `dir` changes the working directory at once
-            found[name] = str(Path(found.get(name, ""), value)) if name == "dir" else value
+class _Reader:
+    def __init__(self, user: str, unit: str, *, with_includes: bool) -> None:
+        self.found: dict[str, str] = {}
+        self._user, self._unit, self._with_includes = user, unit, with_includes
+        self._budget = TOTAL_SIZE_MAX
+
+    def load(self, path: Path, depth: int, *, is_trusted: bool) -> None:
+        found, is_trusted = self.found, is_trusted and file_access.is_protected(path)
+        for line in io.BytesIO(self._content(path, is_trusted=is_trusted)):
+            if line.lstrip().startswith(b"#") or len(words := words_of(line)) < 2:
+                continue
+            name, value = words[0].lower(), words[1]
+            if name == "include" and self._with_includes:
+                for other in _included(Path(found.get("dir", ""), value)):
+                    if not (other.is_absolute() and other.exists() and depth < DEPTH_MAX):
+                        raise OSError(
+                            f"cannot follow `include {value}` in {path}; give it the absolute path "
+                            "of a file that exists, and does not include itself"
+                        )
+                    self.load(other, depth + 1, is_trusted=is_trusted)
+            elif name == "rename-command":
+                found[f"{name} {value.lower()}"] = words[-1]
+            else:  # `dir` changes the working directory at once
+                found[name] = str(Path(found.get(name, ""), value)) if name == "dir" else value
+
+    def _content(self, path: Path, *, is_trusted: bool) -> bytes:
+        def opener(*_: object) -> int:
+            return os.open(path, file_access.READ) if is_trusted else self._open_as_server(path)
+
+        with open(path, "rb", opener=opener) as file:
+            size = os.fstat(file.fileno()).st_size
+            self._budget -= max(size, FILE_COST_MIN)
+            if self._budget < 0:
+                raise OSError(f"{path} makes the configuration too large; remove lines or files")
+            return file.read(size) or b""
+
+    def _open_as_server(self, path: Path) -> int:
+        for who in filter(None, self._accounts()):
+            if (descriptor := file_access.open_as(path, who)) is not None:
+                return descriptor
+        raise OSError(
+            f"the user {self._user} cannot read {path}; check the permissions of that file and "
+            "its directories, or set the parameter `user` to the server's account"
+        )
+
+    def _accounts(self) -> Iterator[file_access.Credentials | None]:
+        """Asking systemd takes a process, so that comes last."""
+        yield file_access.credentials_of(self._user)
+        if self._unit:
+            yield file_access.credentials_of(*asyncio.run(server_unit.user_and_groups(self._unit)))
 
 
 def _included(pattern: Path) -> list[Path]:

@@ -13,7 +13,7 @@ from watchdog.plan.services import ServicePlan
 from watchdog.resources.agents.calls import CloneEvent
 from watchdog.resources.agents.driver import Launch, Role
 from watchdog.resources.services import password_file, redis_config
-from watchdog.resources.services.redis import NO_SOURCE, RedisServer
+from watchdog.resources.services.redis import NO_SOURCE, RedisServer, is_writable_replica
 from watchdog.resources.services.rules.health import Health, NotServingError
 from watchdog.timing import clock
 
@@ -32,7 +32,7 @@ class RedisDriver:
 
     def launch(self) -> Launch:
         paths = redis_config.installation_of(self._plan)
-        config = redis_config.read(paths.config, paths.user)
+        config = redis_config.read(paths.config, paths.user, self._plan.unit)
         if why := _objection(config):
             raise OSError(f"{paths.config} {why}")
         if file := self._plan.params.get("password_file"):
@@ -49,6 +49,7 @@ class RedisDriver:
             raise NotServingError(Health.LOADING, "Redis is loading its data")
         if "role" not in fields:
             raise OSError("Redis reports no role")
+        _check_read_only(fields)
         return "promoted" if fields["role"] == "master" else "running"
 
     async def promote(self) -> None:
@@ -59,6 +60,7 @@ class RedisDriver:
         await self._server.reject_writes()
         with suppress(PermissionError):
             await self._server.disconnect_clients()
+        _check_read_only(await self._server.fields())
 
     async def follow(self, address: str) -> None:
         """Return once the link is up, which may need a full copy."""
@@ -93,6 +95,12 @@ class RedisDriver:
 
     def close(self) -> None:
         self._server.close()
+
+
+def _check_read_only(fields: dict[str, str]) -> None:
+    """The failure leads to a restart, which overrides the setting."""
+    if is_writable_replica(fields):
+        raise PermissionError("it accepts writes as a replica; keep `replica-read-only yes`")
 
 
 def _source_in(fields: dict[str, str]) -> tuple[str, str]:

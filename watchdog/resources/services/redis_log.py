@@ -28,12 +28,12 @@ class NotTrimmedError(OSError):
     """The log ends in zeros, which cannot be removed safely."""
 
 
-def trim(config: Path, user: str) -> int:
+def trim(config: Path, user: str, unit: str = "") -> int:
     """Repair the log of a stopped server, and return the number of bytes removed. Raises OSError.
 
     The server's account `user` controls the path, so only a file of that account is changed.
     """
-    if not (log := _current_log(redis_config.read(config, user))):
+    if not (log := _current_log(redis_config.read(config, user, unit))):
         return 0
     descriptor = os.open(log, os.O_RDWR | os.O_NOFOLLOW | os.O_NONBLOCK)
     try:

@@ -105,7 +105,7 @@ def last_modified(index: Path) -> tuple[int, int]:
 def read_stopped(plan: ServicePlan, owner: str) -> DataStamp:
     """Return the stamp of a stopped Redis, found through its configuration. Raises OSError."""
     paths = redis_config.installation_of(plan)
-    config = redis_config.read(paths.config, paths.user)
+    config = redis_config.read(paths.config, paths.user, plan.unit)
     directory, name = Path(config.get("dir", "")), config.get("dbfilename", "dump.rdb")
     stamp = read(directory / f"quorumdog-{Path(name).name}.stamp", owner)
     if config.get("appendonly", "").lower() == "yes":

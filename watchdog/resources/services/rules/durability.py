@@ -7,7 +7,14 @@ from typing import Final, Literal, NamedTuple
 from watchdog.plan.services import ServicePlan
 
 BUSY_AFTER: Final = "lua-time-limit"
-REDIS_SETTINGS: Final = (BUSY_AFTER, "appendonly", "appendfsync", "no-appendfsync-on-rewrite")
+READ_ONLY: Final = "replica-read-only"
+REDIS_SETTINGS: Final = (
+    BUSY_AFTER,
+    READ_ONLY,
+    "appendonly",
+    "appendfsync",
+    "no-appendfsync-on-rewrite",
+)
 MARIADB_SETTINGS: Final = (
     "read_only",
     "version",
@@ -64,7 +71,7 @@ def is_new_mysql(version: str) -> bool:
 
 def unsafe_settings(plan: ServicePlan, values: Mapping[str, str]) -> list[UnsafeSetting]:
     """Judge the `values` that the server has reported. It may not have every setting."""
-    return list(_of_redis(values) if plan.is_redis else _of_mariadb(plan, values))
+    return list(_of_redis(plan, values) if plan.is_redis else _of_mariadb(plan, values))
 
 
 def describe(found: list[UnsafeSetting]) -> tuple[str, str]:
@@ -84,13 +91,15 @@ def describe(found: list[UnsafeSetting]) -> tuple[str, str]:
     return f"can lose writes in {events}", " and ".join(steps)
 
 
-def _of_redis(values: Mapping[str, str]) -> Iterator[UnsafeSetting]:
+def _of_redis(plan: ServicePlan, values: Mapping[str, str]) -> Iterator[UnsafeSetting]:
     if values.get("appendonly") == "no":
         yield UnsafeSetting(POWER, "appendonly yes")
     if values.get("appendfsync") == "no":
         yield UnsafeSetting(POWER, "appendfsync everysec")
     if values.get("no-appendfsync-on-rewrite") == "yes":
         yield UnsafeSetting(POWER, "no-appendfsync-on-rewrite no")
+    if plan.is_builtin and values.get(READ_ONLY) == "no":
+        yield UnsafeSetting("a switchover", f"{READ_ONLY} yes")
 
 
 def _omissions(values: Mapping[str, str]) -> Iterator[UnsafeSetting]:

@@ -33,14 +33,16 @@ def is_tampered(
         return False  # our own start or promotion, possibly that of an earlier runner
     if origin.is_writable:
         return True
-    peers = (x.sample for node, x in choice.instances.items() if node != choice.me)
-    if origin.stream in choice.source_position or any(
-        x and origin.stream in x.received for x in peers
-    ):
-        return False
-    is_foreign = origin.has_other_port or origin.host not in (*servers, *servers.values())
+    sharers = {
+        node: x.rank
+        for node, x in choice.instances.items()
+        if node != choice.me and x.sample and origin.stream in x.sample.received
+    }
+    if origin.stream in choice.source_position or any(x.generation for x in sharers.values()):
+        return False  # a peer without a rank may have been tampered with in the same way
     if origin.is_linked:
-        return is_foreign and bool(servers)
+        sources = {x: servers[x] for x in servers if not (x in sharers and sharers[x].is_syncing)}
+        return bool(servers) and _is_foreign(origin, service.plan.params, sources)
     # A syncing replica can get the ID of a primary that fails before it has reported that.
     return is_replica and not rank.is_syncing and before.stream not in ("", origin.stream)
 
@@ -49,6 +51,12 @@ def has_errant_writes(choice: PromotionChoice, own_writes: Position) -> bool:
     """Return True if a MariaDB replica has `own_writes` that its primary did not have."""
     source = choice.source_position
     return _is_replica(choice) and bool(source and missing(own_writes, source))
+
+
+def _is_foreign(origin: Origin, params: Mapping[str, str], sources: Mapping[str, str]) -> bool:
+    if params.get("tunnel_port_map") and origin.host == params.get("tunnel_host", "127.0.0.1"):
+        return False
+    return origin.has_other_port or origin.host not in (*sources, *sources.values())
 
 
 def _is_replica(choice: PromotionChoice) -> bool:

@@ -15,7 +15,9 @@ COMMAND = b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$2\r\n\0\0\r\n"
 @pytest.fixture
 def log(tmp_path, monkeypatch):
     uids = {"redis": os.geteuid(), "daemon": os.geteuid() + 1}  # this user may have no name
-    monkeypatch.setattr("pwd.getpwnam", lambda name: SimpleNamespace(pw_uid=uids[name]))
+    monkeypatch.setattr(
+        "pwd.getpwnam", lambda name: SimpleNamespace(pw_name=name, pw_uid=uids[name], pw_gid=0)
+    )
     (tmp_path / "conf").write_text(f"dir /nonexistent\ninclude {tmp_path}/*.more\n# dir /\n")
     (tmp_path / "a.more").write_text(f'DIR "{tmp_path}"\n appenddirname .\nappendfilename a \n')
     (tmp_path / "a.manifest").write_text("file old seq 1 type i\nfile log seq 2 type i\n")

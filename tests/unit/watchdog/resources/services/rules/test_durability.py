@@ -55,3 +55,9 @@ def test_starting_as_a_semi_synchronous_replica_is_unsafe_only_with_the_mysql_ag
 def test_a_version_of_mysql_that_cannot_replicate_is_reported(version, is_reported):
     found = unsafe_settings(service("db", kind="ocf", target="/mysql"), {"version": version})
     assert ("cannot replicate" in describe(found)[0]) == is_reported
+
+
+@pytest.mark.parametrize(("kind", "count"), [("builtin", 1), ("ocf", 0)])
+def test_only_the_ocf_agent_permits_writable_redis_replicas(kind, count):
+    plan = service("db", kind=kind, target="redis")
+    assert len(unsafe_settings(plan, {"replica-read-only": "no"})) == count
