@@ -5,6 +5,7 @@ import pytest
 from tests.simulation.services.data import DataDirectory, extended
 from tests.simulation.services.mix import MARIADB, MARIADB_FALLBACK
 from tests.simulation.services.scenarios import TAKEOVER_NS, Scenario, run_scenario
+from watchdog.core.events import Command
 from watchdog.core.maintenance import DRAIN
 from watchdog.timing.instant import SECOND
 
@@ -181,3 +182,40 @@ def test_a_replica_that_has_written_a_transaction_of_its_own_is_not_promoted(run
         assert not errant.is_in(world.primary.data.written), world.describe()
 
     run(story, "2w")
+
+
+def test_an_errant_replica_of_an_idle_primary_does_not_become_complete_again(run):
+    def story(world, primary, replica):
+        primary.has_clients = False
+        world.advance(2 * SECOND)
+        replica.other_gtids = f",7-{replica.id}-1"
+        world.advance(5 * SECOND)
+        keeper = primary.machine.keeper
+        assert not world.wait_until(lambda: keeper.stored_record.replicas, 5 * SECOND)
+        replica.other_gtids, primary.has_clients = "", True
+
+    run(story, "2w", MARIADB.builtin)
+
+
+def test_a_former_primary_that_has_applied_nothing_of_its_successor_is_not_errant(run):
+    def story(world, first, second):
+        first.is_apply_broken = True
+        first.machine.command(Command.SWITCHOVER)
+        assert world.wait_until(lambda: second.is_primary, TAKEOVER_NS)
+        world.advance(5 * SECOND)
+        assert first.has_backlog
+        assert second.machine.keeper.stored_record.lists(first.name), world.describe()
+
+    run(story, "2w", MARIADB.builtin)
+
+
+def test_a_replica_with_all_commits_of_a_stopped_primary_needs_no_other_server(run):
+    def story(world, primary, replica, down):
+        down.can_start = False
+        down.kill()
+        world.advance(5 * SECOND)
+        primary.machine.stop_service()
+        assert world.wait_until(lambda: replica.is_primary, TAKEOVER_NS), world.describe()
+        assert not world.checker.lacking(replica)
+
+    run(story, "3", MARIADB.builtin)

@@ -23,6 +23,7 @@ from tests.system.services.test_replicated_servers import (
     running,
     wait_for_socket,
 )
+from tests.unit.watchdog.resources.services.rules.guards.support import choice, live
 from watchdog.plan.services import ServicePlan
 from watchdog.resources.services.drivers import is_silent
 from watchdog.resources.services.mariadb import MariadbServer
@@ -30,6 +31,7 @@ from watchdog.resources.services.mariadb_driver import MariadbDriver
 from watchdog.resources.services.mariadb_session import literal
 from watchdog.resources.services.rules.durability import describe, unsafe_settings
 from watchdog.resources.services.rules.health import Health, NotServingError
+from watchdog.resources.services.rules.tampering import has_errant_writes
 
 pytestmark = pytest.mark.mariadb
 PASSWORD = "sesame '\\ //; \u0416"
@@ -362,3 +364,34 @@ def test_a_replicated_event_is_reported_until_it_is_enabled(pair):
     primary.sql("DROP EVENT test.e")
     assert "does not run its scheduled events" in describe(found[0])[0]
     assert found[1] == []
+
+
+def is_errant(replica, primary):
+    replica.sample()
+    found = choice(live(), source_history=primary.sample().applied)
+    return has_errant_writes(found, replica.server.own_writes)
+
+
+def test_the_last_commit_of_a_former_primary_is_not_errant(pair):
+    old, new = pair
+    hand_over(old, new)
+    old.sql("STOP SLAVE SQL_THREAD")
+    new.sql(INSERT)
+    found = is_errant(old, new)
+    old.sql("START SLAVE SQL_THREAD")
+    assert old.server.own_writes
+    assert not found
+
+
+@pytest.mark.parametrize("statement", [INSERT, "FLUSH PRIVILEGES"])
+def test_a_logged_statement_on_a_replica_is_errant_and_local_maintenance_is_not(pair, statement):
+    primary, replica = pair
+    replica.sql("FLUSH LOGS; FLUSH TABLES WITH READ LOCK")
+    replica.sql("BACKUP STAGE START; BACKUP STAGE END; ANALYZE LOCAL TABLE test.t")
+    replica.sql("FLUSH LOCAL PRIVILEGES; SET sql_log_bin = 0; OPTIMIZE TABLE test.t")
+    replica.sql("SET binlog_format = ROW; CREATE TEMPORARY TABLE test.x SELECT 1")
+    assert not is_errant(replica, primary)
+    replica.sql(statement)
+    found = is_errant(replica, primary)
+    replica.sql("STOP SLAVE; RESET MASTER")
+    assert found

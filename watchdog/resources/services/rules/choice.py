@@ -54,6 +54,8 @@ class PromotionChoice(NamedTuple):
     quorum, or an operator has stopped the service."""
     source_position: Mapping[str, int] = {}
     """The last known position of the peer from which this instance has replicated."""
+    source_history: Mapping[str, int] = {}
+    """What that peer had applied. With MariaDB, only this has the GTIDs of earlier primaries."""
     compares_positions: bool = False
     """The agent derives its promotion scores from replication positions, as MariaDB's does."""
     unranked_starts: Mapping[str, int] = {}

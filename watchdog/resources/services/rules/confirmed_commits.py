@@ -22,10 +22,10 @@ def wait(choice: PromotionChoice) -> Blocker | None:
     This changes no candidate, so released versions agree on who leads.
     """
     name, record, unread = choice.name, choice.record, _unread(choice)
-    if not _is_semi_synchronous(choice):
+    if not _is_semi_synchronous(choice) or _has_last_commit(choice):
         return None
     replicas = {*choice.instances, *unread} - {record.primary}
-    down = ", ".join(sorted(replicas & {*unread}))
+    down = ", ".join(sorted(x for x in replicas if x in unread or _is_barred_ahead(choice, x)))
     restarted = ", ".join(sorted(x for x in replicas - {*unread} if _may_have_lost(choice, x)))
     if record.primary in unread or _has_lost_data(choice, record.primary):
         if restarted:
@@ -77,6 +77,23 @@ def must_skip_gtids(choice: PromotionChoice) -> bool:
 def _is_semi_synchronous(choice: PromotionChoice) -> bool:
     has_position = choice.engine.after_crash is AfterCrash.POSITION
     return has_position and choice.service.plan.engine == "mariadb"
+
+
+def _has_last_commit(choice: PromotionChoice) -> bool:
+    """A demoted primary commits again only after a claim, which raises the record's generation."""
+    if choice.data.demotion is None or choice.record.is_inferred:
+        return False
+    generation, last = choice.data.demotion
+    return generation >= choice.record.generation and not choice.service.replication.lacks(last)
+
+
+def _is_barred_ahead(choice: PromotionChoice, node: str) -> bool:
+    """A replica that has lost its rank is not compared as a candidate, but still confirms."""
+    (_, rank, sample), own = choice.instances[node], choice.service.replication
+    if rank.generation or not (sample and choice.rank.generation):
+        return False
+    streams = {*own.received, *choice.source_position}
+    return own.lacks({x: n for x, n in sample.received.items() if x in streams}) > 0
 
 
 def _has_lost_data(choice: PromotionChoice, node: str) -> bool:

@@ -80,7 +80,8 @@ class ReplicaProgress(NamedTuple):
         """Note the primary's `latest` data, once the agent has pointed the replica at it."""
         now = latest.seen_ms
         recent = [x for x in self.marks if now - x.seen_ms < CATCH_UP_MS]
-        marks = () if own.is_detached else (*recent[:1], latest)
+        is_errant = own.is_diverged and not self.is_redis  # it can still reach every position
+        marks = () if own.is_detached or is_errant else (*recent[:1], latest)
         lacks = own.is_known and latest.sample and own.lacks(latest.sample.received)
         # A Redis replica that is behind may still have more than the primary's disk.
         is_behind = lacks and (is_syncing or own.is_detached) and not self.is_redis

@@ -33,6 +33,7 @@ from watchdog.resources.services.rules.payload import (
 from watchdog.resources.services.rules.state import (
     DataStamp,
     PeerDisks,
+    Position,
     ReplicationSample,
     ServiceState,
     total,
@@ -157,6 +158,8 @@ class LocalData(NamedTuple):
     """That primary has asked to write without them; see `exclusion`."""
     has_kept_running: bool = False
     """MariaDB has not restarted since it was last live, so it has lost no relay log."""
+    demotion: tuple[int, Position] | None = None
+    """The generation and the last position of a MariaDB primary that was seen demoted."""
 
     @property
     def lagging(self) -> frozenset[str]:
@@ -209,7 +212,7 @@ def tracked(data: LocalData, facts: DataFacts) -> LocalData:
         rank, role = _as_neither(data, facts, was_live=old.is_live)
     data = _with_saving(data._replace(rank=rank, role=role, now=facts.now), service)
     if service.plan.engine == "mariadb":
-        data = _with_end(data, facts)
+        data = _with_demotion(_with_end(data, facts), facts)
     return _with_unlogged(data, old, service)
 
 
@@ -494,6 +497,15 @@ def _with_end(data: LocalData, facts: DataFacts) -> LocalData:
     elif ends:
         rank = rank._replace(ended=ended, end=max(ends))
     return data._replace(rank=rank, has_kept_running=has_kept_running)
+
+
+def _with_demotion(data: LocalData, facts: DataFacts) -> LocalData:
+    if (primary := facts.peers.get(facts.record.primary)) is None:
+        return data
+    row, rank, last = primary
+    if row.state == "running" and rank.is_source and rank.is_live and last and last.is_detached:
+        return data._replace(demotion=(rank.generation, last.received))
+    return data._replace(demotion=None) if facts.leader else data
 
 
 def _with_unlogged(data: LocalData, old: DataRank, service: ServiceState) -> LocalData:

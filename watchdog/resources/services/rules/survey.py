@@ -42,12 +42,14 @@ def refreshed(
     peer, seat = election.pair_peer, _seat(choice, election)
     is_behind = not is_current or choice.rank.generation < choice.rank.newest
     is_behind |= kept.contact.has_gap and newest.primary == peer
+    position, history = _source(choice, election)
     new = choice._replace(
         seat=seat,
         has_quorum=election.has_quorum,
         is_held=is_split(choice.data, is_pair=bool(peer)),
         unseen=peer if is_behind and peer in choice.absent else "",
-        source_position=_source_position(choice, election),
+        source_position=position,
+        source_history=history,
     )
     is_ageing = new.promoted == choice.promoted and new.has_quorum and not new.is_disabled
     starts = {node: new.instances[node].row.starts for node in new.unranked}
@@ -134,10 +136,12 @@ def _seat(choice: PromotionChoice, election: ElectionState) -> Occupied | Vacant
     return Vacant(unchanged, choice.was_demoted or is_demoted)
 
 
-def _source_position(choice: PromotionChoice, election: ElectionState) -> Position:
+def _source(choice: PromotionChoice, election: ElectionState) -> tuple[Position, Position]:
     if choice.service.state != "running":
-        return {}
+        return {}, {}
     if node := _coordinator_in(choice.instances, election, "promoted", "demoting"):
-        source = choice.instances[node].sample
-        return (source.received or choice.source_position) if source else {}
-    return choice.source_position
+        if (source := choice.instances[node].sample) is None:
+            return {}, {}
+        if source.received:
+            return source.received, source.applied
+    return choice.source_position, choice.source_history

@@ -49,7 +49,7 @@ def is_tampered(
 
 def has_errant_writes(choice: PromotionChoice, own_writes: Position) -> bool:
     """Return True if a MariaDB replica has `own_writes` that its primary did not have."""
-    source = choice.source_position
+    source = choice.source_history
     return _is_replica(choice) and bool(source and missing(own_writes, source))
 
 

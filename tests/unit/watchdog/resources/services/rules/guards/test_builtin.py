@@ -21,7 +21,7 @@ from tests.unit.watchdog.resources.services.rules.guards.support import (
 )
 from tests.unit.watchdog.resources.services.rules.guards.test_step import first, sending
 from watchdog.resources.services.rules.blockers import quoted
-from watchdog.resources.services.rules.confirmed_commits import loss, must_skip_gtids
+from watchdog.resources.services.rules.confirmed_commits import loss, must_skip_gtids, wait
 from watchdog.resources.services.rules.decision import Verdict
 from watchdog.resources.services.rules.former_primary import must_stay_stopped
 from watchdog.resources.services.rules.payload import ServiceRecord, ServicesPayload, read
@@ -90,6 +90,25 @@ def test_mariadb_needs_the_position_of_the_primary_or_of_all_other_servers():
     assert why(restarted(0, at(3)), absent="c") == "NODES_ABSENT"
     assert not why(restarted(0, at(3)), live(G, at(8)))
     assert not why(live(G, at(8), is_source=True), absent="c")
+
+
+def test_the_position_of_a_demoted_primary_counts_until_the_next_claim():
+    def why(generation, last, **changes):
+        found = mariadb(live(G, at(8)), absent="bc")
+        data = found.data._replace(demotion=(generation, at(last).received))
+        return cause(wait(found._replace(data=data, record=found.record._replace(**changes))))
+
+    assert not why(G, 8)
+    assert why(G, 9) == why(G - 1, 8) == why(G, 8, serial=0) == "NODES_ABSENT"
+
+
+def test_an_errant_replica_may_be_the_only_one_that_has_confirmed_a_commit():
+    def why(confirmed):
+        errant = restarted(0, at(confirmed, applied={"0-1": confirmed, "7-2": 1}), ended=G)
+        return cause(decided(mariadb(live(G, at(8)), errant, primary="c", absent="c")).why)
+
+    assert why(9) == "NODES_ABSENT"
+    assert not why(8)
 
 
 def test_a_crashed_primary_starts_if_the_replicas_need_its_position():
