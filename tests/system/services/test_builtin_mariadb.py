@@ -84,8 +84,9 @@ class Instance:
     def plan_with(self, **params):
         return ServicePlan("db", "", "builtin", "mariadb", self.params | params, where="promoted")
 
-    def start(self):
+    def start(self, *more):
         options, (program, *arguments), *_ = self.driver.launch()
+        options += more
         self.process = self._stack.enter_context(running(binary(program), *arguments, *options))
         wait_for_socket(self.params["socket"])
 
@@ -395,3 +396,16 @@ def test_a_logged_statement_on_a_replica_is_errant_and_local_maintenance_is_not(
     found = is_errant(replica, primary)
     replica.sql("STOP SLAVE; RESET MASTER")
     assert found
+
+
+def test_a_replica_without_a_binary_log_reports_that(pair):
+    primary, replica = pair
+    replica.sql("STOP SLAVE; RESET SLAVE ALL; SHUTDOWN")
+    replica.process.wait(WAIT_S)
+    replica.start("--skip-log-bin")
+    with pytest.raises(OSError, match="log_bin"):
+        replica.follow(primary)
+    why = replica.sample().why
+    replica.kill()
+    replica.start()
+    assert "log_bin" in why

@@ -23,6 +23,7 @@ from watchdog.resources.services.rules.state import (
 from watchdog.timing import clock
 
 DETACHED: Final = "it is not connected to the primary"
+NO_BINLOG: Final = "it has no binary log; set log_bin in its configuration"
 LINK_HINTS: Final = {
     "1045": "check replication_user and its password",
     "1236": "see docs/mariadb.md#rebuild-a-replica",
@@ -46,7 +47,7 @@ CLIENTS: Final = "user NOT IN ('system user', 'event_scheduler') AND command <> 
 STATUS: Final = f"""SHOW SLAVE STATUS;
 SELECT @@gtid_binlog_pos AS written, CONCAT(@@gtid_binlog_state, ',', @@gtid_slave_pos) AS applied,
   @@read_only IN ('0', 'OFF') AS is_writable, @@gtid_binlog_state AS logged,
-  @@server_id AS server_id, @@server_id /*M!100600 * 0 */ AS skipped_id;
+  @@server_id AS server_id, @@server_id /*M!100600 * 0 */ AS skipped_id, @@log_bin AS has_binlog;
 SELECT COUNT(*) AS busy {THREADS} {APPLIERS} AND state NOT RLIKE 'read all relay|for work from';
 SELECT state AS obstacle {THREADS} {APPLIERS} AND state RLIKE 'lock|DELAY' LIMIT 1"""
 HEALTH: Final = f"""SELECT HEX(@@datadir) AS data_dir, HEX(IFNULL(@@log_bin_basename, '')) AS log,
@@ -348,7 +349,8 @@ def sample_of(status: Mapping[str, str]) -> ReplicationSample:
     applied = position_of(status.get("applied", ""))
     if not is_replica:
         is_detached = status.get("is_writable") == "0"
-        why = DETACHED if is_detached else ""
+        cause = NO_BINLOG if status.get("has_binlog") == "0" else DETACHED
+        why = cause if is_detached else ""
         return ReplicationSample(received, applied, is_known=True, why=why, is_detached=is_detached)
     io, sql = status.get("Slave_IO_Running"), status["Slave_SQL_Running"]
     why = status.get("obstacle", "")

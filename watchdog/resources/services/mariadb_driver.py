@@ -13,7 +13,7 @@ from typing import Final
 from watchdog.plan.services import ServicePlan
 from watchdog.resources.agents.calls import CloneEvent
 from watchdog.resources.agents.driver import Launch, Role
-from watchdog.resources.services.mariadb import MariadbServer
+from watchdog.resources.services.mariadb import NO_BINLOG, MariadbServer
 from watchdog.resources.services.mariadb_session import (
     DEBIAN_SOCKET,
     SqlError,
@@ -117,7 +117,7 @@ class MariadbDriver:
         """End replication once the relay log is applied or, if `may_discard`, cannot be."""
         server = self._server
         if (await server.query(ROLE))["has_binlog"] != "1":
-            raise OSError("it has no binary log; set log_bin in its configuration")
+            raise OSError(NO_BINLOG)
         while (sample := await server.sample()).has_relay_log:
             if may_discard and sample.is_stopped:
                 break
