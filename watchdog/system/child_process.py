@@ -11,6 +11,7 @@ import contextlib
 import os
 import signal
 import subprocess
+import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final
@@ -25,6 +26,8 @@ READ_SIZE: Final = 64 << 10
 LAST_READS_MAX: Final = 32
 _UNREAPED: Final[set[int]] = set()
 """The pids whose exit code a ChildProcess still needs."""
+_STARTING: Final = threading.Lock()
+"""Keeps `reap_orphans` from a child that another thread has not yet added to `_UNREAPED`."""
 
 
 class ChildProcess:
@@ -46,7 +49,7 @@ class ChildProcess:
         self._is_terminated = False
         self._exited = asyncio.Event()
         self.exit_code = UNKNOWN_EXIT
-        with contextlib.ExitStack() as always, contextlib.ExitStack() as on_error:
+        with _STARTING, contextlib.ExitStack() as always, contextlib.ExitStack() as on_error:
             self._pipe, write_end = os.pipe()
             always.callback(os.close, write_end)
             on_error.callback(os.close, self._pipe)
@@ -55,7 +58,7 @@ class ChildProcess:
             on_error.callback(self._kill)
             self._pidfd = os.pidfd_open(self._pid)
             on_error.pop_all()
-        _UNREAPED.add(self._pid)
+            _UNREAPED.add(self._pid)
         os.set_blocking(self._pipe, False)
         self._loop.add_reader(self._pipe, self._read)
         self._loop.add_reader(self._pidfd, self._reap)
@@ -168,7 +171,7 @@ def reap_orphans() -> None:
 
     Resource agents mistake a zombie for a running daemon, and a container's init may not reap it.
     """
-    with contextlib.suppress(ChildProcessError):
+    with _STARTING, contextlib.suppress(ChildProcessError):
         if exited := os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT):
             if exited.si_pid not in _UNREAPED:
                 os.waitpid(exited.si_pid, os.WNOHANG)
