@@ -128,6 +128,8 @@ class BuiltinAgent:
         if action == "demote" and not pid:
             await driver.demote()
             return
+        if event and event[:2] == ("post", "stop"):
+            return  # no driver needs it, and it may be about this server
         async with while_alive(pid):
             if event is None:
                 await (driver.promote() if action == "promote" else driver.demote())

@@ -10,7 +10,7 @@ import pytest
 from watchdog.plan.services import ServicePlan
 from watchdog.resources.agents import builtin, running
 from watchdog.resources.agents.agent import Agent, AgentTrial
-from watchdog.resources.agents.calls import AgentContext
+from watchdog.resources.agents.calls import AgentContext, CloneEvent
 from watchdog.resources.agents.driver import Launch
 from watchdog.resources.agents.server_process import ServerProcess
 from watchdog.resources.services.rules.health import Health, NotServingError
@@ -98,6 +98,10 @@ def test_an_action_fails_as_soon_as_the_server_exits(server, action):
     server.crashes = True
     assert "has exited" in server.do(*action.split()).text
     assert server.do("monitor").state == "stopped"
+
+
+def test_the_notification_of_its_own_stop_is_no_failure(server):
+    assert server.do("notify", CloneEvent("post", "stop", "a")).ok
 
 
 def test_a_failed_start_shows_the_last_output_without_secrets(server):
