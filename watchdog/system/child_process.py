@@ -24,7 +24,7 @@ UNKNOWN_EXIT: Final = -1000
 """Stands for an exit code that is not known, for example because the child was reaped elsewhere."""
 READ_SIZE: Final = 64 << 10
 LAST_READS_MAX: Final = 32
-_UNREAPED: Final[set[int]] = set()
+_UNREAPED: Final[dict[int, "ChildProcess"]] = {}
 """The pids whose exit code a ChildProcess still needs."""
 _STARTING: Final = threading.Lock()
 """Keeps `reap_orphans` from a child that another thread has not yet added to `_UNREAPED`."""
@@ -58,7 +58,7 @@ class ChildProcess:
             on_error.callback(self._kill)
             self._pidfd = os.pidfd_open(self._pid)
             on_error.pop_all()
-            _UNREAPED.add(self._pid)
+            _UNREAPED[self._pid] = self
         os.set_blocking(self._pipe, False)
         self._loop.add_reader(self._pipe, self._read)
         self._loop.add_reader(self._pidfd, self._reap)
@@ -112,10 +112,15 @@ class ChildProcess:
 
     def forget(self) -> None:
         if not self._exited.is_set():
-            _UNREAPED.discard(self._pid)
+            _UNREAPED.pop(self._pid, None)
             self._loop.remove_reader(self._pidfd)
             os.close(self._pidfd)
             self._exited.set()
+
+    def reap_if_abandoned(self) -> None:
+        """After a timeout, a thread's event loop may close before the killed program exits."""
+        if self._loop.is_closed():
+            self._reap()
 
     def _kill(self) -> None:
         if not self._exited.is_set():
@@ -173,7 +178,9 @@ def reap_orphans() -> None:
     """
     with _STARTING, contextlib.suppress(ChildProcessError):
         if exited := os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT):
-            if exited.si_pid not in _UNREAPED:
+            if child := _UNREAPED.get(exited.si_pid):
+                child.reap_if_abandoned()
+            else:
                 os.waitpid(exited.si_pid, os.WNOHANG)
             asyncio.get_running_loop().call_soon(reap_orphans)
 

@@ -22,7 +22,27 @@ async def main():
 
 asyncio.run(main())
 """
+ABANDONED = """
+import asyncio, os, signal
+from watchdog.system.child_process import ChildProcess, popen, reap_orphans
+
+async def command():
+    return ChildProcess(lambda output: popen(["sleep", "60"], output), 1).pid
+
+async def main():
+    pid = await asyncio.to_thread(asyncio.run, command())
+    os.kill(pid, signal.SIGKILL)
+    os.waitid(os.P_PID, pid, os.WEXITED | os.WNOWAIT)
+    reap_orphans()
+    print(os.path.exists(f"/proc/{pid}"))
+
+asyncio.run(main())
+"""
 
 
 def test_a_command_that_exits_at_once_is_not_taken_for_an_orphan():
     assert subprocess.check_output((sys.executable, "-c", RUNNER), timeout=60) == b"7\n"
+
+
+def test_a_command_that_exits_after_its_event_loop_has_closed_is_reaped():
+    assert subprocess.check_output((sys.executable, "-c", ABANDONED), timeout=60) == b"False\n"
