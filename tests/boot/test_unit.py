@@ -266,17 +266,23 @@ def test_vips_are_cleared_after_the_whole_unit_is_killed(machine: Systemd) -> No
 def test_the_sentinel_survives_the_unit_and_acts_before_a_slow_clean_up(machine: Systemd) -> None:
     slow = machine.root / f"run/systemd/system/{UNIT}.d/slow.conf"
     slow.parent.mkdir(parents=True, exist_ok=True)
-    slow.write_text("[Service]\nExecStopPost=\nExecStopPost=/bin/sleep 25\n")
+    machine.run("systemctl", "stop", UNIT)
+    slow.write_text("[Service]\nStandardError=journal\nExecStopPost=\nExecStopPost=/bin/sleep 25\n")
     machine.run("systemctl", "daemon-reload")
-    sentinel, logged = machine.freeze_sentinel(), len(machine.log())
+    machine.run("systemctl", "start", "systemd-journald")
+    machine.run("systemctl", "start", UNIT)
+    wait_on(machine)
+    sentinel = machine.freeze_sentinel()
+    assert machine.run("ps", "-o", "unit=", sentinel).strip() == UNIT
     os.kill(machine.guardian(), signal.SIGKILL)
     machine.wait("the unit's kill", lambda: machine.property("SubState") == "stop-post")
     machine.run("kill", "-CONT", sentinel)
-    machine.wait("the sentinel", lambda: "reason_code=guardian_lost" in machine.log()[logged:])
+    machine.wait("the sentinel", lambda: "sentinel_acted" in machine.run("journalctl", "-u", UNIT))
     assert not machine.has_vip()
-    machine.run("kill", machine.property("ControlPID"))
     slow.unlink()
     machine.run("systemctl", "daemon-reload")
+    machine.run("kill", machine.property("ControlPID"))
+    machine.wait("the restart", machine.has_vip)
     wait_on(machine)
 
 

@@ -3,6 +3,9 @@
 systemd kills a unit's cgroup as soon as the guardian has died, which is when the sentinel must act.
 `ExecStopPost` cannot replace it: on a busy machine, starting a program takes longer than the lease.
 
+The new cgroup is named like the unit, below a slice that systemd does not manage. journald derives
+the unit from that path, so `journalctl -u` still shows the sentinel's lines.
+
 The *sentinel* is the process that releases VIPs and resources if the guardian fails.
 """
 
@@ -23,7 +26,7 @@ def move_out_of_unit(data_dir: str, pid: int) -> None:
     own = processes.own_cgroup_path(processes.read_text("/proc/self/cgroup"))
     if "NOTIFY_SOCKET" in os.environ and own.endswith(".service"):
         with contextlib.suppress(OSError):
-            service_groups.make(path := _path(data_dir))
+            service_groups.make(path := f"{_path(data_dir)}/{os.path.basename(own)}")
             with open(f"{path}/cgroup.procs", "w", encoding="ascii") as file:
                 file.write(str(pid))
 
@@ -36,10 +39,10 @@ def clear(data_dir: str) -> None:
             if not service_groups.kill(path):
                 break
             clock.pause(processes.REMOVAL_PAUSE_S)
-        os.rmdir(path)
+        service_groups.remove(path)
 
 
 def _path(data_dir: str) -> str:
     if not (mount := service_groups.mount()):
         raise FileNotFoundError("cgroup2 is not mounted")
-    return f"{mount}/{PREFIX}{directories.group_tag_of(data_dir)}"
+    return f"{mount}/{PREFIX}{directories.group_tag_of(data_dir)}.slice"
