@@ -337,7 +337,8 @@ class RedisServer:
         login = [b"AUTH", *user.encode().split(), await self._password()]
         _check_serving(reply := await connection.request(login))
         if reply.startswith("-"):  # it may quote the password
-            source = "`acl_user` and `password_file`" if self._plan.is_builtin else "`requirepass`"
+            has_params = user or self._params.get("password_file")
+            source = "`acl_user` and `password_file`" if has_params else "`requirepass`"
             raise PermissionError(
                 f"Redis refuses the login of user {user or 'default'}; check {source}"
             )

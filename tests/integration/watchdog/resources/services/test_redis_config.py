@@ -21,13 +21,15 @@ def config(request, monkeypatch):
     with tempfile.TemporaryDirectory(dir="/tmp") as home:
         path, secret = Path(home, "conf"), Path(home, "other/secret")
         path.parent.chmod(0o770)
-        secret.parent.mkdir(0o750)
+        secret.parent.mkdir()
+        secret.parent.chmod(0o750)
         secret.write_text("requirepass x\n")
         secret.chmod(0o640)
         if request.param == "link":
             path.symlink_to(secret)
         else:
             path.write_text(f"include {secret}\n")
+            path.chmod(0o640)
         yield path
 
 

@@ -171,6 +171,7 @@ def test_a_mariadb_replica_that_would_block_a_failover_counts_as_broken(
     choice = SimpleNamespace(
         promoted="beta",
         source_position=primary.received,
+        source_history=primary.applied,
         instances={"beta": SimpleNamespace(sample=primary, row=peer)},
         rank=DataRank(1),
     )
