@@ -31,6 +31,7 @@ ENGINES = {
     "switchover after apply error": MYSQL,
     "older files after a promotion": REDIS,
     "older files without a replica": MARIADB,
+    "older files again": REDIS,
     "older files rewritten": REDIS,
     "successor damaged": MARIADB,
     "all data lost": MYSQL,

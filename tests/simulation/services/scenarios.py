@@ -340,6 +340,20 @@ def older_files_after_promotion(world: ServiceWorld) -> None:
     faults.damage(world, primary, faults.older_files)
 
 
+def older_files_again(world: ServiceWorld) -> None:
+    """The first stamp after a new copy must protect the files, although the last one was blank."""
+    primary, replica = _roles(world)
+    world.take_backups()
+    faults.cycle_power(world, replica.machine, TAKEOVER_NS)
+    faults.damage(world, primary, faults.older_files)
+    assert world.wait_until(lambda: not primary.data.stamp.serial, 3 * TAKEOVER_NS)
+    assert world.wait_until(lambda: primary.data.stamp.serial, 3 * TAKEOVER_NS)
+    replica.machine.lose_power()
+    faults.cycle_power(world, primary.machine, SECOND)
+    faults.damage(world, primary, faults.older_files)
+    world.wait_until(lambda: world.primary, 3 * TAKEOVER_NS)
+
+
 def machine_snapshot(world: ServiceWorld) -> None:
     """The primary returns with older data and a matching state file, and only the witness knows."""
     primary, replica = _roles(world)
@@ -430,6 +444,7 @@ _AFTER_FORMATION: Final = {
     "switchover after apply error": Scenario(switchover_after_apply_error),
     "older files after a promotion": Scenario(older_files_after_promotion),
     "older files without a replica": Scenario(older_files_alone),
+    "older files again": Scenario(older_files_again),
     "older files rewritten": Scenario(older_files_rewritten),
     "all data lost": Scenario(all_data_lost),
     "machine snapshot": Scenario(machine_snapshot),

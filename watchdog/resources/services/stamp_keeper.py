@@ -24,6 +24,7 @@ from watchdog.resources.services.rules.state import (
 from watchdog.timing import clock
 
 PERIOD_S: Final = 1.0
+FIRST_PERIOD_S: Final = 0.25
 NOT_READ: Final = "the server has not answered yet"
 
 
@@ -102,8 +103,10 @@ class StampKeeper:
         """Write a new stamp whenever the data of a live instance may have changed."""
         stamped: object = None
         latest: FileExtent | None = None
+        pause_s = PERIOD_S
         while True:
-            await asyncio.sleep(PERIOD_S)
+            await asyncio.sleep(pause_s)
+            pause_s = PERIOD_S
             rank, old, path = self._rank, self._service.stamp, self._path
             if not (path and rank.is_live and self._service.is_up) or self._service.is_changing:
                 latest = None
@@ -112,11 +115,14 @@ class StampKeeper:
             last = old if isinstance(old, DataStamp) else DataStamp()
             serial = max(rank.stamp, last.serial, FIRST_SERIAL) + 1
             # The newest extent can end within a command, which Redis cuts off after a crash.
-            extent = latest or last.extent
+            extent, is_first = latest or last.extent, latest is None
             cover = await self._cover()  # first, so that its time of modification is synced
             if self._service.replication.is_known:
                 with suppress(OSError):  # an earlier extent stays valid
                     latest = await self._files.extent()
+            if is_first and latest is not None and latest != extent:
+                pause_s = FIRST_PERIOD_S  # the last stamp's extent may fit files of any age
+                continue
             position = self._service.replication.applied
             data = (
                 self._service.starts,
