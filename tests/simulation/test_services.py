@@ -16,8 +16,10 @@ from tests.simulation.services.mix import MARIADB, MYSQL, OPAQUE, REDIS, SNAPSHO
 from tests.simulation.services.planted import SERVICE_PLANTS
 from tests.simulation.services.scenarios import SCENARIOS, Scenario, boot_in_order, run_scenario
 from watchdog.core.maintenance import PAUSE
+from watchdog.resources.services.replication_watch import ReplicationWatch
 from watchdog.resources.services.rules import candidates
 from watchdog.resources.services.rules.planner import ServicePlanner
+from watchdog.resources.services.rules.state import DataStamp
 from watchdog.status.reasons import Reason, ReasonCode
 from watchdog.timing.instant import MS, SECOND
 
@@ -259,3 +261,16 @@ def test_a_second_primary_is_a_violation():
 def test_a_seed_with_a_service_runs_the_same_way_twice(capsys):
     assert main(["--services", "--seeds", "1..1", "--nodes", "2w", "--profile", "wan"]) == 0
     assert "1 seeds run a second time, 0 with another trace" in capsys.readouterr().out
+
+
+def test_a_blank_stamp_stays_until_the_new_copy_can_be_measured(monkeypatch):
+    measure, errors = ReplicationWatch.extent, [OSError(), OSError()]
+
+    async def extent(watch):
+        if watch._service.stamp == DataStamp() and errors:
+            raise errors.pop()
+        return await measure(watch)
+
+    monkeypatch.setattr(ReplicationWatch, "extent", extent)
+    run_scenario(SCENARIOS["older files again"], REDIS)
+    assert not errors

@@ -120,6 +120,8 @@ class StampKeeper:
             if self._service.replication.is_known:
                 with suppress(OSError):  # an earlier extent stays valid
                     latest = await self._files.extent()
+            if latest is None and self._service.is_measured and not last.serial:
+                continue  # without an extent, a stamp would vouch for any files
             if is_first and latest is not None and latest != extent:
                 pause_s = FIRST_PERIOD_S  # the last stamp's extent may fit files of any age
                 continue
