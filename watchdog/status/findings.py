@@ -12,7 +12,7 @@ from watchdog.conditions.alarms import AlarmName, code_of
 from watchdog.conditions.codes import Code, Severity
 from watchdog.conditions.model import OWN_MESSAGE, SEE_LOG, Condition, Impact, Problem, Trait
 from watchdog.conditions.occurrence import TEXT_ONLY, Occurrence
-from watchdog.conditions.text import PRONOUNS, has_pronoun, render
+from watchdog.conditions.text import PRONOUNS, field_names, has_pronoun, render
 from watchdog.status import legacy_problems
 from watchdog.status.postgresql import NodeProblem
 
@@ -51,6 +51,8 @@ def text_for_peers(alarm: str, text: str, occurrences: Mapping[str, Occurrence])
 def problem(
     node: str, condition: Condition, text: str, occurrence: Occurrence = TEXT_ONLY
 ) -> Problem:
+    if _only_quotes(condition):
+        return condition.at(node, detail=text)
     message, advice = _attributed(node, text, occurrence)
     own = _rendered(occurrence)
     if condition.code is Code.LEFT_OUT:  # its remedy is not for the node that reports it
@@ -85,6 +87,12 @@ def server_texts(found: NodeProblem) -> tuple[str, str]:
     node = found.node
     named = _named(node, found.occurrence, f"PostgreSQL on {node}: ")
     return named or legacy_problems.attributed_to_server(node, found.cause, found.remedy)
+
+
+def _only_quotes(condition: Condition) -> bool:
+    """Return True if `condition` needs only the sender's whole text, as those of a self-test do."""
+    is_split = Trait.OWN_REMEDY in condition.traits or condition.code is Code.LEFT_OUT
+    return not is_split and field_names(condition.cause + condition.remedy) <= {"node", "detail"}
 
 
 def _without_impact(node: str, code: str, cause: str, remedy: str, severity: Severity) -> Problem:
