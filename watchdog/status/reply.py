@@ -119,6 +119,8 @@ class ServiceInstance(TypedDict):
     fail_count: int
     starts: int
     why: str
+    failed_action: str | None
+    """If `why` has the form `ACTION: ERROR`, that action, else ""; None if it was not sent."""
     barred_s: float | None
     syncing: bool
     lag: float | None

@@ -52,11 +52,19 @@ def _failure(name: str, node: str, one: ServiceInstance, *, is_coordinator: bool
     if one["state"] == InstanceState.STOP_FAILED:
         usual = conditions.INSTANCE_NOT_STOPPED
         outage = conditions.INSTANCE_NOT_STOPPED_ON_COORDINATOR
-    elif (error := legacy_reasons.start_error(why)) is not None:
+    elif (error := _start_error(one)) is not None:
         usual, outage, why = conditions.START_FAILED, conditions.START_FAILED_ON_COORDINATOR, error
     else:
         usual, outage = conditions.INSTANCE_FAILED, conditions.INSTANCE_FAILED_ON_COORDINATOR
     return (outage if is_coordinator else usual).at(node, service=name, detail=why)
+
+
+def _start_error(instance: ServiceInstance) -> str | None:
+    """Return the error without the name of the action; None unless the start has failed."""
+    action, why = instance["failed_action"], instance["why"]
+    if action is None:
+        return legacy_reasons.start_error(why)
+    return why[len(f"{action}: ") :] if action == "start" else None
 
 
 def _is_broken(service: ServiceStatus, instance: ServiceInstance) -> bool:

@@ -30,6 +30,7 @@ NOTE = {
     "waiting": "waiting until app has started",
     "machine": "b@10.0.0.2",
     "failed": {"app": "0123abcd"},
+    "failed_actions": {"app": "start"},
     "drbd_states": {"app": ["Primary", "SyncSource", "UpToDate", "Inconsistent", "", 74]},
 }
 OCF_META_DATA = b"""<?xml version="1.0"?>

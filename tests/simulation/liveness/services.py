@@ -18,7 +18,7 @@ from tests.simulation.services.interfaces import simulated_io
 from tests.simulation.services.machine import ServiceMachine
 from watchdog.plan.services import MonitorPlan, ServicePlan
 from watchdog.resources.services.rules.state import AgentJob
-from watchdog.resources.services.worker import Outcome
+from watchdog.resources.services.worker import ActionError, Outcome
 from watchdog.timing.instant import MS, SECOND
 
 TIMEOUT_S: Final = 3
@@ -62,6 +62,7 @@ class PlainWorker:
 
     pid = probe_ms = probe_timeout_ms = 0
     failed_unit = None
+    last_error = ActionError()
 
     def __init__(self, _: ServicePlan, *others: Any) -> None:
         loop = local_machine().keeper.loop

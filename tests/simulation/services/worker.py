@@ -9,12 +9,13 @@ from tests.simulation.postgresql.event_loop import local_machine
 from watchdog.plan.services import ServicePlan
 from watchdog.resources.agents.calls import AgentResult, CloneEvent
 from watchdog.resources.services.rules.state import AgentJob
-from watchdog.resources.services.worker import Outcome
+from watchdog.resources.services.worker import ActionError, Outcome
 
 
 class SimulatedWorker:
     pid = probe_ms = probe_timeout_ms = 0
     failed_unit = client = None
+    last_error = ActionError()
 
     def __init__(self, plan: ServicePlan, *others: Any) -> None:
         machine = local_machine()

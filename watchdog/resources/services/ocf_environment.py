@@ -164,6 +164,8 @@ class OcfEnvironment:
         """
         own = self.view.added_to(own)
         is_logged, self._drops_sent_suspects = self._drops_sent_suspects, False
+        if own.failed_actions and len(own.text) > PAYLOAD_SIZE_MAX:
+            own = own._replace(failed_actions={})
         if own.drbd_states and len(own.text) > PAYLOAD_SIZE_MAX:
             own = own._replace(drbd_states={})
         if len(own.text) <= PAYLOAD_SIZE_MAX:

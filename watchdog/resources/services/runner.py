@@ -194,7 +194,7 @@ class AdministrationTracker:
         if line := await worker.agent.log_line(status):
             self._log.warning("service_output", service=name, text=line)
             if (service := self._planner.services.get(name)) and service.why == why:
-                self._planner.apply(name, events.Explained(f"{why}: {line}"))
+                self._planner.apply(name, events.Explained(f"{why}: {line}", service.failed_action))
 
     def _running(self) -> dict[str, ServiceState]:
         services = self._planner.services.items()
@@ -518,7 +518,8 @@ class ServiceRunner:
         if name not in services or services[name].job is not job:
             return
         before, now = services[name].state, self._planner.now
-        self._planner.apply(name, events.JobEnded(state, why, now, self._election.is_paused))
+        action, is_paused = self._workers[name].last_error.action_of(why), self._election.is_paused
+        self._planner.apply(name, events.JobEnded(state, why, now, is_paused, action))
         service = services[name]
         if job.verb == "follow":
             if state == "failed":

@@ -12,7 +12,7 @@ import os
 import struct
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from watchdog.guardian.resources import service_groups
 from watchdog.guardian.resources.service_groups import ServiceGroups, is_populated
@@ -37,7 +37,7 @@ from watchdog.resources.services.rules.outside_restart import (
     OutsideWait,
     evidence_of,
 )
-from watchdog.resources.services.rules.state import AgentJob, State
+from watchdog.resources.services.rules.state import AgentJob, State, Verb
 from watchdog.resources.services.tracker import ProcessTracker
 from watchdog.resources.services.units import UnitDropIns
 from watchdog.system import procfs
@@ -200,6 +200,16 @@ PAUSE_MAX_S: Final = 0.25
 Outcome = tuple[State, str]
 
 
+class ActionError(NamedTuple):
+    action: str = ""
+    why: str = ""
+    """The action, a colon, a space and the error. Versions up to 0.5.0 rely on that form."""
+
+    def action_of(self, why: str) -> str:
+        """Return the action if `why` is this error, and "" if a job has ended with another text."""
+        return self.action if why == self.why else ""
+
+
 class ServiceWorker:
     """Runs one service's jobs in turn. Calls `died` with a reason when the main process exits."""
 
@@ -222,6 +232,7 @@ class ServiceWorker:
         self.outside = OutsideWatch(self.agent, log)
         self.failed_unit: UnitStatus | None = None
         """The status of the unit that has just died, until its log has been read."""
+        self.last_error = ActionError()
         self.partners: list[str] = []
         """The services that share units with this one."""
         self.probe_ms: int | None = None
@@ -254,7 +265,8 @@ class ServiceWorker:
             if job.verb == "start" and not await _wait_until(
                 lambda: not self.tracker.is_dying(), EXIT_MS, PAUSE_MAX_S
             ):
-                return "failed", "start: its killed process has not exited yet; check its disk"
+                why = "its killed process has not exited yet; check its disk"
+                return "failed", self._record_error("start", why)
             if job.suspicion is not None:
                 return await self._examine(job.suspicion, is_up=is_up)
             if job.verb == "monitor":
@@ -269,7 +281,8 @@ class ServiceWorker:
                 return await self._stop(job.epoch, pid, is_up=is_up, limit_ms=job.kill_after_ms)
             return await self._change_role_watched(job, pid)
         except OSError as error:
-            return "stop_failed" if job.verb == "stop" else "failed", f"{job.verb}: {error}"
+            why = self._record_error(job.verb, str(error))
+            return "stop_failed" if job.verb == "stop" else "failed", why
 
     async def notify(self, event: CloneEvent) -> AgentResult:
         """Send the agent a notification. No job may run meanwhile."""
@@ -422,6 +435,11 @@ class ServiceWorker:
             why += f"; {revived} has died, and systemd has restarted it"
         return "failed", why
 
+    def _record_error(self, action: Verb, error: str) -> str:
+        """Remember that `action` has failed, and return the reason for the job's outcome."""
+        self.last_error = ActionError(action, f"{action}: {error}")
+        return self.last_error.why
+
     def _confirm(self) -> None:
         self._healthy = self.agent.family
         self.outside.confirm(self.pid)
@@ -494,7 +512,7 @@ class ServiceWorker:
                 return await self._change_role(job)
         except TimeoutError:
             self.tracker.kill(self.tracker.cgroups())
-            return "failed", "start: its process is frozen"
+            return "failed", self._record_error("start", "its process is frozen")
         finally:
             watching.cancel()
 
@@ -524,7 +542,7 @@ class ServiceWorker:
             async with asyncio.timeout(None) as limit:
                 return await self._change_role(job)
         except TimeoutError:
-            return "failed", f"{job.verb}: its process {pid} has exited"
+            return "failed", self._record_error(job.verb, f"its process {pid} has exited")
         finally:
             watching.cancel()
 
@@ -552,7 +570,7 @@ class ServiceWorker:
         await self.tracker.find_main_process(watches=False)
         if not result.ok:
             self._start_failed_harmlessly = is_harmless
-            return "failed", f"{job.verb}: {result.text}"
+            return "failed", self._record_error(job.verb, result.text)
         result = await self._poll(
             lambda found: found.state == goal, self._settled_ms(began_ms + timeout_ms)
         )
@@ -561,7 +579,8 @@ class ServiceWorker:
             return self._failed(f"after {job.verb}, monitor reports {result.state}: {result.text}")
         await self.tracker.on_role_reached(is_demoted=job.verb == "demote")
         if plan.is_builtin and not self.pid:
-            return self._failed(f"{job.verb}: its process has exited")
+            state, why = self._failed("its process has exited")
+            return state, self._record_error(job.verb, why)
         self._confirm()
         return result.state, ""
 

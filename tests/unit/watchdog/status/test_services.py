@@ -60,3 +60,19 @@ def test_a_service_that_has_failed_on_every_node_is_one_outage() -> None:
     assert (outage.severity, outage.impact.name) == ("outage", "FAILOVER")
     assert (outage.node, outage.code) == (None, "service_failed")
     assert str(outage.text).endswith("(alpha, beta): no port")
+
+
+@pytest.mark.parametrize(
+    ("action", "why", "text"),
+    [
+        ("start", "start: no port", "failed to start on alpha: no port"),
+        ("start", "START- no port", "failed to start on alpha: no port"),
+        ("promote", "promote: no port", "has failed on alpha: promote: no port"),
+        ("", "start: a program's output", "has failed on alpha: start: a program's output"),
+        (None, "start: no port", "failed to start on alpha: no port"),
+        (None, "no port", "has failed on alpha: no port"),
+    ],
+)
+def test_the_text_identifies_a_failed_start_only_if_the_action_is_unknown(action, why, text):
+    (problem,) = problems(with_app(state="failed", place={"why": why, "failed_action": action}))
+    assert str(problem.text).endswith(text)

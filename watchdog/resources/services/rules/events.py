@@ -41,16 +41,19 @@ class JobEnded(NamedTuple):
     why: str
     now: int
     is_paused: bool = False
+    failed_action: str = ""
 
 
 class Died(NamedTuple):
     why: str
     now: int
     is_paused: bool = False
+    failed_action: str = ""
 
 
 class Explained(NamedTuple):
     why: str
+    failed_action: str = ""
 
 
 class ProbeRequested(NamedTuple):

@@ -104,8 +104,8 @@ def _with_observation(state: ServiceState, event: events.Observation) -> Service
             return state._replace(vitals=event)
         case DataStamp() | Unknown():
             return state._replace(stamp=event)
-        case events.Explained(why):
-            return state._replace(why=why)
+        case events.Explained(why, action):
+            return state._replace(why=why, failed_action=action)
         case events.ProbeRequested(token):
             return state._replace(probe_request=token)
         case events.PartnersFound(names):
@@ -145,7 +145,8 @@ def _with_signal(state: ServiceState, signal: Signal) -> ServiceState:
         case Signal.RESET_ORDERED:
             if isinstance(phase, phases.Running | phases.StopFailed):
                 state = state._replace(phase=replace(phase, repeat_ms=0))
-            return state._replace(failures=Failures(), why=state.why if is_stuck else "")
+            state = state._replace(failures=Failures())
+            return state if is_stuck else state._replace(why="", failed_action="")
         case Signal.RETRY_NEEDED:
             return state._replace(failures=state.failures._replace(retry_ms=0))
         case Signal.FAILURE_RESTORED | Signal.PROVED_RELIABLE:
@@ -192,6 +193,7 @@ def _with_result(state: ServiceState, job: AgentJob, result: events.JobEnded) ->
             phase=_reported(state, result),
             must_restart=state.must_restart and result.state != "stopped",
             why=result.why if has_failed else state.why,
+            failed_action=result.failed_action if has_failed else state.failed_action,
         )
     return state if state.is_active else state._replace(epoch=0, confirmed_probe=job.probe_request)
 
@@ -218,13 +220,13 @@ def _stopped(state: ServiceState, now: int, found_ms: int | None) -> phases.Stop
 
 
 def _monitored(state: ServiceState, result: events.JobEnded) -> ServiceState:
-    found, why, now, is_paused = result
+    found, why, now, is_paused, action = result
     if state.is_unmanaged:
         if found == "running":  # an administrator has started it again
-            return state._replace(phase=phases.Running(), why="")
+            return state._replace(phase=phases.Running(), why="", failed_action="")
         return state if is_paused else state._replace(phase=phases.Failed())
     if state.is_up and found not in (state.state, "promoted"):
-        return _with_death(state, events.Died(why, now, is_paused))
+        return _with_death(state, events.Died(why, now, is_paused, action))
     if state.epoch and found == "stopped":  # the start of an earlier runner may still go on
         return state._replace(phase=phases.Failed())
     if state.may_adopt and found == "running":
@@ -240,7 +242,8 @@ def _monitored(state: ServiceState, result: events.JobEnded) -> ServiceState:
 
 def _started(state: ServiceState, job: AgentJob, result: events.JobEnded) -> ServiceState:
     if result.state == "failed":
-        return _banned(state._replace(why=result.why), result.now, state.plan.failed_for_ms)
+        state = state._replace(why=result.why, failed_action=result.failed_action)
+        return _banned(state, result.now, state.plan.failed_for_ms)
     if state.is_complete:
         state = state._replace(failures=state.failures._replace(banned_until_ms=0))
     return state._replace(
@@ -252,7 +255,9 @@ def _started(state: ServiceState, job: AgentJob, result: events.JobEnded) -> Ser
 
 def _with_death(state: ServiceState, event: events.Died) -> ServiceState:
     plan, failures, now = state.plan, state.failures, event.now
-    state = state._replace(job=None, why=event.why, phase=phases.Failed())
+    state = state._replace(
+        job=None, why=event.why, failed_action=event.failed_action, phase=phases.Failed()
+    )
     if event.is_paused:
         return state._replace(phase=phases.Unmanaged())
     recent = [then for then in failures.restarts_ms if now - then < plan.restart_within_ms]

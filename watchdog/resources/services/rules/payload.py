@@ -279,6 +279,9 @@ class ServicesPayload(NamedTuple):
     takeover_ms: int = 0
     """In a pair whose primary excludes its replica: for how long after their last contact the
     sender may take over. The state file has the peer's value. Not sent up to 0.5.0."""
+    failed_actions: Mapping[str, str] = {}
+    """For each row with a `why`: the action whose error that is, or "". Only for display in
+    `status`. Not sent up to 0.5.0."""
 
     def shortened(self, why_size: int) -> "ServicesPayload":
         """Cut the messages, and mark the records' replicas as unknown.
@@ -327,6 +330,8 @@ class ServicesPayload(NamedTuple):
             del fields["strays"]
         if not self.takeover_ms:
             del fields["takeover_ms"]
+        if not self.failed_actions:
+            del fields["failed_actions"]
         for key in ("has_stray", "unstopped", "builtin", "fallbacks", "health", "drbd_states"):
             if not fields[key]:
                 del fields[key]
@@ -490,6 +495,9 @@ def read(text: str) -> ServicesPayload | None:
             unstopped=tuple(map(_stop, found.get("unstopped", ()))),
             failed={name: _typed(("",), [x])[0] for name, x in found.get("failed", {}).items()},
             health={name: _typed(("",), [x])[0] for name, x in found.get("health", {}).items()},
+            failed_actions={
+                name: _typed(("",), [x])[0] for name, x in found.get("failed_actions", {}).items()
+            },
             ranks={name: _rank(row) for name, row in found.get("ranks", {}).items()},
             fallbacks={name: x is True for name, x in found.get("fallbacks", {}).items()},
             builtin=_names(found.get("builtin")) or (),

@@ -316,6 +316,8 @@ class ServiceState(NamedTuple):
     starts: int = 0
     up_ms: int = 0
     why: str = ""
+    failed_action: str = ""
+    """The action whose error `why` is, or "". It is used only for display in `status`."""
     failures: Failures = Failures()
     probe_request: str = ""
     confirmed_probe: str = ""

@@ -92,6 +92,11 @@ def payload_of(planner: ServicePlanner, boot_ms: int) -> ServicesPayload:
             if x.service.plan.synchronous_fallback
         },
         sees=(planner.election.coordinator or "") if planner.election.witnessed else None,
+        failed_actions={
+            name: x.failed_action if why == x.why else ""
+            for name, x in planner.services.items()
+            if (why := _why(planner, x))
+        },
     )
 
 
@@ -279,6 +284,7 @@ def status_of(
                     node: _row_status(service.plan, one, payloads[node].ranks.get(name), wall_ms)
                     | _lag_status(one, payloads[node].replication.get(name))
                     | _drbd_status(service.plan, payloads[node])
+                    | {"failed_action": payloads[node].failed_actions.get(name) if one.why else ""}
                     for node, one in rows.items()
                 },
             }

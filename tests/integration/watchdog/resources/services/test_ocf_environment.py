@@ -212,6 +212,17 @@ def test_long_reasons_are_shortened_before_the_attributes_are_dropped(tmp_path) 
     assert list(sent.attributes) == ["reboot:a:master-db"]
 
 
+def test_the_failed_actions_displace_nothing_from_a_full_payload(tmp_path) -> None:
+    async def test(pair):
+        add = pair.nodes["a"].added_to
+        own = add(ServicesPayload({"db": ServiceRow(why="x" * WHY_SIZE_MAX)}))
+        full = own._replace(machine="m" * (PAYLOAD_SIZE_MAX - len(own.text)))
+        return full, add(full._replace(failed_actions={"db": "start"}))
+
+    full, sent = with_pair(tmp_path, test)
+    assert sent == full
+
+
 @pytest.mark.parametrize("is_forced", [False, True])
 def test_a_failed_post_demote_is_repeated_and_holds_up_the_promotion(
     is_forced, tmp_path, monkeypatch
