@@ -23,6 +23,17 @@ groups:
           summary: "{{ $labels.job }}: no node leads, so no node has the virtual addresses"
           description: "This node knows no coordinator, so probably no node holds the VIPs. A node without a quorum cannot tell whether the others are serving without it. Run `quorumdog status` on each node, and compare the first lines. Remedy: run `quorumdog why`."
 
+      # A node that is cut off reports `no_coordinator` even while the others serve.
+      - alert: QuorumdogOutage
+        expr: |
+          max by (job, node, code) (quorumdog_problem{severity="outage", code!="no_coordinator"}) == 1
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.job }}: clients are not served ({{ $labels.code }})"
+          description: "`quorumdog status` has the details, and `quorumdog explain {{ $labels.code }}` the remedy."
+
       # During a switchover the samples of two nodes can be from different moments: hence 15 s.
       - alert: QuorumdogTwoHolders
         expr: sum by (job) (quorumdog_escalated) > 1

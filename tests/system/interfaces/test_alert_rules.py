@@ -32,6 +32,11 @@ def up(leads: str = "1x200") -> list[dict[str, str]]:
     return found
 
 
+def outage(code: str, values: str = "1x200") -> list[dict[str, str]]:
+    labels = {"instance": "b", "node": "a", "code": code, "severity": "outage"}
+    return [*up(), series("quorumdog_problem", values, **labels)]
+
+
 def run(tmp_path: Path, tests: list[dict[str, object]]) -> None:
     """Run the tests with these series."""
     assert shutil.which("promtool"), "promtool is missing: apt install prometheus"
@@ -51,6 +56,9 @@ CASES = {
     "no node leads": (up("1x10 0x100"), "70s", "QuorumdogNoCoordinator"),
     "a switchover takes a moment": (up("1x10 0 1x100"), "55s", ""),
     "no node answers": (DEAD, "1m", "QuorumdogNoCoordinator"),
+    "the coordinator does not serve": (outage("service_unreachable"), "1m", "QuorumdogOutage"),
+    "a takeover ends in time": (outage("taking_over", "1x3 stale"), "35s", ""),
+    "a node that is cut off knows no coordinator": (outage("no_coordinator"), "2m", ""),
     "two holders": (
         [*up(), series("quorumdog_escalated", "1x200", instance="d")],
         "1m",
