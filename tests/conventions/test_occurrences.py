@@ -26,7 +26,7 @@ DECODING = (
     "watchdog/shell/handlers/drill.py",
 )
 QUOTING = {
-    "the guardian": "NOT_READY FIREWALL_FILE_UNSAFE VIP_CONFLICT VIP_ON_SUSPECTS TAKEOVER_BLOCKED",
+    "the guardian": "NOT_READY FIREWALL_FILE_UNSAFE",
     "a refusal": "HANDOVER_FAILED SWITCHOVER_CANCELLED SUCCESSOR_FAILED SWITCHOVER_FAILED",
     "the inspection of the files": "KEY_FILE_UNUSABLE",
     "an agent": "NOT_REPLICATING NO_POSITION",

@@ -50,6 +50,10 @@ VERIFY_PROVIDERS: Final = STILL_VOTING + 2
 now. An older guardian treats the request as an ordinary check, and answers with this ID."""
 PROVIDERS_VERIFIED: Final = STILL_VOTING + 3
 """The request ID with which the guardian reports the result of VERIFY_PROVIDERS."""
+QUOTED_CLAIM: Final = STILL_VOTING + 4
+"""A special request ID for VipClaims. Its one claim has the addresses that the next packet quotes
+in its text: the alarm `arp_cache`, or a VipAnswered while this node holds the VIPs. No probe has
+this ID, so an older node process ignores the packet."""
 ASK_NONE: Final = 0
 ASK_ECHO: Final = 1
 ASK_NEIGHBOUR: Final = 2
@@ -294,7 +298,7 @@ class VipClaims(NamedTuple):
     """The MAC address and VIP of each machine that answered the ARP or NDP probe with ID `rid`.
 
     This packet precedes ProbeFinished. It is omitted if more than CLAIMS_MAX machines answered, so
-    the node process then does not learn which ones did.
+    the node process then does not learn which ones did. See also QUOTED_CLAIM.
     """
 
     rid: int

@@ -63,7 +63,7 @@ POSTGRESQL_RESTORED: Final = postgresql.RESTORED.variant(
 
 VIP_LINK_DOWN: Final = vips.VIP_LINK_DOWN.variant(cause="{detail}", remedy="")
 VIP_CONFLICT: Final = vips.VIP_CONFLICT.variant(
-    cause="another machine answers for the VIP: {message}", remedy=""
+    cause="another machine answers for the VIP: {detail}", remedy=""
 )
 VIP_ON_SUSPECTS: Final = VIP_CONFLICT.variant(remedy="remove the VIP from {macs}")
 PROVIDER_FAILED: Final = external.PROVIDER_FAILED.variant(
@@ -226,7 +226,7 @@ VIP_UNSEEN: Final = vips.VIP_UNSEEN.variant(
     separator=": ",
 )
 TAKEOVER_BLOCKED: Final = vips.TAKEOVER_BLOCKED.variant(
-    cause="a switch, proxy or host answers for the VIP ({message}), so the standby would not "
+    cause="a switch, proxy or host answers for the VIP ({detail}), so the standby would not "
     "take over",
     remedy="turn off ARP suppression or proxy ARP for the VIP",
     separator=": ",

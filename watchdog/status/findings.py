@@ -60,7 +60,9 @@ def problem(
     elif condition.cause != OWN_MESSAGE:
         text, advice = own or legacy_problems.split_remedy(text)
         advice = advice and f"on {node}, {advice}"
-    vip, mac = ("", "") if own else legacy_problems.conflicting_addresses(text)
+    fields = dict(occurrence.fields)
+    sent = fields.get("vip", ""), fields.get("mac", "")
+    vip, mac = sent if own else legacy_problems.conflicting_addresses(text)
     machine = f"the machine with MAC address {mac}" if mac else "another machine"
     found = condition.at(node, message=message, detail=text, vip=vip or "a VIP", machine=machine)
     return found._replace(remedy=advice) if advice else found

@@ -149,7 +149,7 @@ class GuardianHandler:
         if not text:
             parts.out.clear_alarm(name)
             return
-        parts.out.warned(name, text)
+        parts.out.warned(name, text, parts.probe.take_quoted_claim())
         if name == AlarmName.VIP_CLAIMED:
             parts.probe.claimed(now, leads=parts.leadership is not None)
 

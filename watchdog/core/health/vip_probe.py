@@ -16,8 +16,9 @@ that has the VIP").
 from collections.abc import Collection
 from typing import Final
 
-from watchdog.child.packets import ProbeVip
+from watchdog.child.packets import QUOTED_CLAIM, ProbeVip
 from watchdog.conditions import alarm_texts
+from watchdog.conditions import claims as claim_fields
 from watchdog.conditions.alarms import AlarmName
 from watchdog.core.context import NodeContext
 from watchdog.core.messages import Hello
@@ -127,6 +128,7 @@ class VipProbe:
         self._vip_conflicts = claimants
         self._claims: tuple[bytes, ...] = ()
         """The (MAC, VIP) pairs that answered the running probe."""
+        self._quoted_claim = b""
         self._may_override = False
         """Whether all hosts that answered are known to be outside the cluster, and are ignored."""
         self._rid = 0
@@ -206,6 +208,13 @@ class VipProbe:
         """Store the (MAC, VIP) pairs that answered probe `rid`. Called before `finished`."""
         if rid == self._running:
             self._claims = claims
+        elif rid == QUOTED_CLAIM:
+            self._quoted_claim = claims[0] if claims else b""
+
+    def take_quoted_claim(self) -> bytes:
+        """Return the claim that the guardian's current packet quotes; b"" from an older one."""
+        claim, self._quoted_claim = self._quoted_claim, b""
+        return claim
 
     def claimed(self, now: Instant, *, leads: bool) -> None:
         """Handle another host's announcement of a VIP: if this node leads, probe for conflicts."""
@@ -254,7 +263,9 @@ class VipProbe:
         elif not is_follow_up and not self._ctx.settings.takeover:
             macs = self._vip_conflicts.suspects(claims, self._began_ns)
         alarm = alarm_texts.VIP_ON_SUSPECTS if macs else alarm_texts.VIP_CONFLICT
-        self._ctx.out.raise_alarm(alarm.report(message=detail, macs=[*dict.fromkeys(macs)]))
+        report = alarm.report(detail=detail, macs=[*dict.fromkeys(macs)])
+        claim = claim_fields.described_by(detail, claims)
+        self._ctx.out.raise_alarm(claim_fields.added_to(report, claim))
 
     def another_node_leads(self) -> None:
         self._ctx.out.clear_alarm(AlarmName.VIP_CONFLICT)

@@ -46,7 +46,7 @@ from watchdog.child.packets import (
     RivalSeen,
     VipAnswered,
 )
-from watchdog.conditions import alarm_texts
+from watchdog.conditions import alarm_texts, claims
 from watchdog.conditions.alarms import AlarmName
 from watchdog.core.components import NodeComponents
 from watchdog.core.context import NodeContext
@@ -194,7 +194,9 @@ class GatewayReadiness:
         self._misses = 0
         self._parts.out.clear_alarm(AlarmName.VIP_UNSEEN)
         if answer.has_vips:
-            self._parts.out.raise_alarm(alarm_texts.TAKEOVER_BLOCKED.report(message=answer.detail))
+            report = alarm_texts.TAKEOVER_BLOCKED.report(detail=answer.detail)
+            claim = self._parts.probe.take_quoted_claim()
+            self._parts.out.raise_alarm(claims.added_to(report, claim))
 
     def update_alarms(self, *, is_in_effect: bool) -> None:
         parts = self._parts

@@ -467,12 +467,13 @@ class GatewayProber:
             return
         self._claimed = claim.packed if claim.packed in self._vips else None
         detail = f"{text_of(claim.packed)} at {claim.mac.hex(':')}"
-        self._report(frame_type, VipAnswered(detail, self._has_vips()))
+        answer = VipAnswered(detail, self._has_vips())
+        self._report(frame_type, answer, key_of(claim) if answer.has_vips else b"")
 
-    def _report(self, frame_type: type, answer: ProbeAnswer) -> None:
+    def _report(self, frame_type: type, answer: ProbeAnswer, claim: bytes = b"") -> None:
         if self._reported is not None and self._reported[frame_type] < REPORTS_MAX:
             self._reported[frame_type] += 1
-            self._feed(act.ProbeAnswered(answer))
+            self._feed(act.ProbeAnswered(answer, claim))
 
 
 def _interface_of(gateway: bytes, vips: dict[bytes, VipPlan]) -> str:

@@ -225,7 +225,8 @@ class VipProber:
     def _report_cache(self, misleading: list[Suspect]) -> None:
         self._vips.take_own_claims()  # the replies to the test itself
         if misleading:
-            self._feed(act.CacheTested(text_of(misleading[0].claim.packed)))
+            claim = misleading[0].claim
+            self._feed(act.CacheTested(text_of(claim.packed), arp.key_of(claim)))
         elif self._cached:
             self._self_test_due_ns = 0  # the cache may only have missed one probe
             self._feed(act.CacheTested(""))

@@ -203,6 +203,8 @@ class ProbeAnswered(NamedTuple):
     """A gateway or another host has answered a SendProbe. The node process gets the answer."""
 
     answer: ProbeAnswer
+    claim: bytes = b""
+    """The answer as in VipClaims, if the node process will raise an alarm about it."""
 
 
 class TicketOpened(NamedTuple):
@@ -290,6 +292,8 @@ class CacheTested(NamedTuple):
     """
 
     vip: str
+    claim: bytes = b""
+    """The cache's answer, as in VipClaims."""
 
 
 class StopRequested(NamedTuple):

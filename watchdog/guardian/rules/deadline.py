@@ -23,6 +23,7 @@ from typing import Final, assert_never
 
 from watchdog.child.packets import (
     CLAIMS_MAX,
+    QUOTED_CLAIM,
     RESTARTING,
     STILL_VOTING,
     STORE_EPOCH,
@@ -390,9 +391,11 @@ class Deadline:
                 if claims and ("probe", rid) in self._asked and len(claims) <= CLAIMS_MAX:
                     self._send(VipClaims(rid, claims))
                 self._answer("probe", rid, ProbeFinished(rid, answered, detail))
-            case act.ProbeAnswered(answer):
+            case act.ProbeAnswered(answer, claim):
+                self._quote(claim)
                 self._send(answer)
-            case act.CacheTested(vip):
+            case act.CacheTested(vip, claim):
+                self._quote(claim)
                 self._on_cache_tested(vip)
             case act.TicketOpened():
                 self._claims.on_ticket_opened(event)
@@ -578,6 +581,10 @@ class Deadline:
             self._send(ProbeFinished(rid, answered=False, detail=""))
         elif self._ask("probe", rid):
             self._out.append(act.ProbeVips(rid, duration_ms))
+
+    def _quote(self, claim: bytes) -> None:
+        if claim:
+            self._send(VipClaims(QUOTED_CLAIM, (claim,)))
 
     def _on_cache_tested(self, vip: str) -> None:
         if not vip:

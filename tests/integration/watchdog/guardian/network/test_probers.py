@@ -92,6 +92,15 @@ def test_a_repeated_frame_of_another_holder_is_reported_again(cable: Cable) -> N
             assert cable.take_fed(1) == [answer]
 
 
+def test_a_holder_passes_on_the_claim_of_a_machine_that_answers_for_its_vip(cable: Cable) -> None:
+    answer = VipAnswered(f"10.77.1.1 at {PEER.hex(':')}", has_vips=True)
+    claim = arp.key_of(arp.VipClaim(PEER, PACKED[0]))
+    reply = bytes.fromhex("08060001080006040002") + PEER + PACKED[0] + OWN + bytes(4)
+    with gateway_prober(cable, epoch=7):
+        cable.far.send(OWN + PEER + reply)
+        assert cable.take_fed(1) == [act.ProbeAnswered(answer, claim)]
+
+
 def test_a_holder_probes_its_vips_in_rotation_and_always_those_in_conflict(cable: Cable) -> None:
     def asked(held_epoch: int) -> list[bytes]:
         prober.start(1, 2, held_epoch=held_epoch)
