@@ -17,7 +17,7 @@ from bench.cluster import running
 from harness.cluster import SystemCluster
 from harness.processes import REPOSITORY
 from harness.release import V0_3_0, compile_packages, export
-from watchdog.shell.monitors.serving import PROVEN_S
+from watchdog.status.drill import PROVEN_S
 
 SETTLE_S: Final = 2 * PROVEN_S
 """A new coordinator is not idle: it examines itself every second until it counts as serving."""

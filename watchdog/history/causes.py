@@ -506,8 +506,9 @@ def _then(context: _MoveContext) -> tuple[str, ...]:
     won = next((e for e in _winner_entries(context) if e.event == "elected"), None)
     if won and not won.text("votes") and (why := _deciding_vote_source(context, won)):
         texts.append(f"{move.winner} got the deciding vote, because {why}")
-    votes = won.text("votes").replace(",", " and ") if won else ""
-    texts.append(f"{move.winner} was elected{f' with the votes of {votes}' if votes else ''}")
+    others = won.text("votes").replace(",", ", ") if won else ""
+    votes = f" with the votes of {others} and itself" if others else ""
+    texts.append(f"{move.winner} was elected{votes}")
     steps = sorted(_takeover_steps(context), key=lambda step: step[0])
     texts += [text for _, text in steps]
     hook = next((e for e in _winner_entries(context) if e.event == "hook_exited"), None)
@@ -577,7 +578,7 @@ def _takeover_steps(context: _MoveContext) -> Iterator[tuple[int, str]]:
         yield at_ms, f"PostgreSQL on {move.winner} was promoted{why}"
         loss = f"{'at least ' if lost else ''}{lost} bytes were lost"
         if promoted.text("synchronous"):
-            loss += " of the commits that waited for the last known synchronous standbys"
+            loss += ", counting only commits that waited for the last known synchronous standbys"
         yield at_ms, loss if promoted.text("lost") else "the loss is unknown"
 
 

@@ -37,7 +37,7 @@ REASONS: Final[Mapping[ReasonCode, ResignationReason]] = {
     ),
     ReasonCode.SERVICE_DATA: ResignationReason(
         ("service_failed", "service_ordered"),
-        "a service had a better instance than that on {former}{rest}",
+        "a replicated service on {former} had failed, or ranked behind a replica{rest}",
         "the log of the service on {former}",
     ),
     ReasonCode.FENCE_FAILED: ResignationReason(

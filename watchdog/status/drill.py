@@ -13,6 +13,8 @@ DRILL: Final = "drill"
 SELF_REPORT: Final = "drill_node"
 SERVED: Final = "served"
 """The topic names under which a node publishes `DrillFact`, `SelfReport` and `ServedFact`."""
+PROVEN_S: Final = 10.0
+"""How long a coordinator must be ready without an outage to count as having served."""
 SCHEDULE_MARGIN_S: Final = 600
 RETEST_S: Final = 15.0
 

@@ -27,6 +27,7 @@ from watchdog.cli.monitoring.status_table import node_table
 from watchdog.conditions.codes import Code, Severity
 from watchdog.history.resignations import REASONS
 from watchdog.status import failover, health, legacy, move_phase, symptoms
+from watchdog.status.drill import PROVEN_S
 from watchdog.status.parse import normalize
 from watchdog.status.reasons import DRILL_REASON, SERVICE_CODES, ReasonCode
 from watchdog.status.reply import CheckStatus, FailoverProblem, MoveStatus, StatusReply, VipStatus
@@ -322,7 +323,8 @@ def _history(body: StatusReply, now: datetime) -> Iterator[str]:
     untested = ", ".join(names.pop("", []))
     parts = [f"{', '.join(nodes)} last served {when}" for when, nodes in names.items()]
     if untested:
-        parts.append(f"no record of {untested} serving (test with `quorumdog drill`)")
+        hint = "test with `quorumdog drill`"
+        parts.append(f"no record of {untested} serving for {PROVEN_S:g} s ({hint})")
     if parts:
         yield f"standbys: {'; '.join(parts)}"
 

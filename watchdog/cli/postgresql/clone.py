@@ -404,8 +404,8 @@ def describe_synchronous(
     listed = {name.lower() for name in synchronous.read(names).names}
     if not listed:
         return (
-            "synchronous_standby_names is empty: commits wait for no standby at present; "
-            "after `prepare --synchronous`, the daemon sets it once enough standbys have caught up"
+            "synchronous_standby_names is empty, so commits wait for no standby now; if you ran "
+            "`prepare --synchronous`, the daemon sets it once enough standbys have caught up"
         )
     if listed & {standby.lower(), synchronous.ANY_NAME}:
         return f"synchronous_standby_names is '{names}', which includes {standby}"

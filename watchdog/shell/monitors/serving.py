@@ -36,14 +36,13 @@ from watchdog.plan.model import NO_PROBES, Plan, VipPlan
 from watchdog.shell.inbox import Inbox
 from watchdog.shell.probes.observer import probe_router, probe_service, run_all
 from watchdog.status import facts, services, switchover
-from watchdog.status.drill import SELF_REPORT, SERVED, DrillFact, Retest, ServedFact
+from watchdog.status.drill import PROVEN_S, SELF_REPORT, SERVED, DrillFact, Retest, ServedFact
 from watchdog.status.parse import normalize
 from watchdog.status.reply import StatusReply
 from watchdog.system import private_file, tcp_sockets
 from watchdog.timing import clock
 
 FILE_NAME: Final = "last-served"
-PROVEN_S: Final = 10.0
 IDLE_S: Final = 10.0
 STANDBY_IDLE_S: Final = 60.0
 GAP_S: Final = 0.5

@@ -27,7 +27,7 @@ def test_why_explains_a_service_that_died() -> None:
     assert found.cause == f"on a, the check db went down: {reason}"
     assert found.then == (
         "a gave up the VIPs",
-        "b was elected with the votes of c",
+        "b was elected with the votes of c and itself",
         "b took the VIPs",
     )
     assert found.hint == "the service on a, and `quorumdog status` there"
@@ -53,7 +53,10 @@ def test_why_explains_a_service_that_was_killed_with_the_signal() -> None:
         ({"lost": 0}, "0 bytes were lost"),
         (
             {"lost": 0, "synchronous": True},
-            "0 bytes were lost of the commits that waited for the last known synchronous standbys",
+            (
+                "0 bytes were lost, counting only commits that waited for the last known "
+                "synchronous standbys"
+            ),
         ),
     ],
 )
@@ -70,7 +73,7 @@ def test_why_explains_a_database_server_that_exited(loss, text) -> None:
     found = why(cluster)
     assert found.cause == "PostgreSQL on a was unavailable: it does not run"
     assert found.then[1:] == (
-        "b was elected with the votes of c",
+        "b was elected with the votes of c and itself",
         "PostgreSQL on b was promoted, because it is ahead on timeline 3",
         text,
         "b took the VIPs",
@@ -139,7 +142,7 @@ def test_why_explains_a_guardian_that_was_killed() -> None:
     cluster.a.say("going_off", why="start")
     found = why(cluster)
     assert found.cause == "the guardian of a was killed or crashed; the machine kept running"
-    assert found.then[0] == "b was elected with the votes of c"
+    assert found.then[0] == "b was elected with the votes of c and itself"
     assert found.away_ms is None
 
 
@@ -390,7 +393,7 @@ def test_gaps_in_the_histories_are_listed_as_unknown() -> None:
     cluster.b.say("history_lost", count=12, why="No space left on device")
     found = why(cluster, c="it runs an earlier version, which keeps no history")
     assert found.cause == ""
-    assert found.then == ("b was elected with the votes of c", "b took the VIPs")
+    assert found.then == ("b was elected with the votes of c and itself", "b took the VIPs")
     assert found.unknown == (
         "why a is no longer the coordinator: no history records it",
         "12 entries of b, which could not be written",
@@ -556,4 +559,4 @@ def test_giving_way_to_a_replica_is_not_called_a_failed_promotion() -> None:
     cluster.a.say("resigns", term="5", reason=reason, reason_code="service_data", successor="b")
     cluster.a.say("off", why=reason)
     cluster.elect("b", 6, "a", reason)
-    assert why(cluster).cause.startswith("a service had a better instance than that on a")
+    assert why(cluster).cause.startswith("a replicated service on a had failed, or ranked behind")

@@ -23,7 +23,10 @@ def test_a_move_is_explained_in_a_few_lines() -> None:
     assert why_lines(cluster) == [
         "the VIPs moved from a to b",
         "  first:    on a, the daemon received SIGTERM",
-        "  then:     a gave up the VIPs; b was elected with the votes of c; b took the VIPs",
+        (
+            "  then:     a gave up the VIPs; b was elected with the votes of c and itself; "
+            "b took the VIPs"
+        ),
         "  downtime: at least 0.03 s: detection 0.00 s, election 0.02 s, promotion not recorded",
         "  away:     about 0.03 s",
         "  look at:  who stopped it: an upgrade, a shutdown, `journalctl -u quorumdog` on a",
@@ -37,7 +40,7 @@ def test_missing_information_is_listed() -> None:
     assert why_lines(cluster, a="timed out") == [
         "the VIPs moved from a to b",
         "  first:    not known",
-        "  then:     b was elected with the votes of c; b took the VIPs",
+        "  then:     b was elected with the votes of c and itself; b took the VIPs",
         "  away:     not recorded",
         "  look at:  the log of a",
         "  unknown:  why a is no longer the coordinator: no history records it",

@@ -865,7 +865,7 @@ def test_the_first_election_is_not_a_move() -> None:
 @pytest.mark.parametrize(
     ("at", "text"),
     [
-        (None, "no record of beta serving (test with `quorumdog drill`)"),
+        (None, "no record of beta serving for 10 s (test with `quorumdog drill`)"),
         ("2025-12-03T06:00:00.000Z", "beta last served 30 days ago"),
         ("2026-01-02T06:30:01.000Z", "beta last served just now"),
         ("2027-01-01T00:00:00.000Z", "beta last served at 2027-01-01T00:00:00.000Z"),
