@@ -125,6 +125,8 @@ class Switchover:
 
     The checks that protect against data loss still apply.
     """
+    for_removal: bool = False
+    """The coordinator is about to be removed. This only affects how the move is described."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -179,7 +179,8 @@ def _reload(body: Mapping[str, object]) -> Reload:
 
 def _switchover(body: Mapping[str, object]) -> Switchover:
     reason = _text(body, "reason") or "operator"
-    return Switchover(_text(body, "to"), reason, _flag(body, DRY_RUN), _flag(body, "force"))
+    flags = _flag(body, DRY_RUN), _flag(body, "force"), _flag(body, "for_removal")
+    return Switchover(_text(body, "to"), reason, *flags)
 
 
 def _drill(body: Mapping[str, object]) -> Drill:
@@ -453,7 +454,7 @@ COMMANDS: Final[Mapping[str, CommandSpec]] = {
         Access.ADMIN, LeaveOut, ("nodes",), lambda body: LeaveOut(_names(body, "nodes"))
     ),
     "switchover": CommandSpec(
-        Access.ADMIN, Switchover, ("to", "reason", DRY_RUN, "force"), _switchover
+        Access.ADMIN, Switchover, ("to", "reason", DRY_RUN, "force", "for_removal"), _switchover
     ),
     "drill": CommandSpec(
         Access.ADMIN,

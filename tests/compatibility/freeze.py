@@ -22,7 +22,7 @@ from tests.wire.samples import (
     RECORD,
     RECORD_WITH_LIST,
 )
-from watchdog.core.messages import PROTOCOL, Beacon, Hello, Release
+from watchdog.core.messages import PROTOCOL, Beacon, Hello, Release, ResignRequest
 from watchdog.system import slot_format
 from watchdog.wire.codec import encode, pack_frame
 from watchdog.wire.record import pack_record
@@ -32,6 +32,7 @@ FROZEN: Final = Path(__file__).parent / "frozen"
 BEACON: Final = next(message for message in FULL if isinstance(message, Beacon))
 HELLO: Final = next(message for message in FULL if isinstance(message, Hello))
 RELEASE: Final = next(message for message in FULL if isinstance(message, Release))
+RESIGN: Final = next(message for message in FULL if isinstance(message, ResignRequest))
 GROWN: Final = samples.GROWN | {
     "Hello-facts": replace(HELLO, facts=(("role", b'{"vip_count":1}'), ("served", b"{}"))),
     "Hello-startup": replace(HELLO, startup="candidate"),
@@ -40,6 +41,7 @@ GROWN: Final = samples.GROWN | {
     "Hello-hidden_stops": replace(HELLO, hidden_stops=("beta",)),
     "Hello-unfit_form": replace(HELLO, unfit_form="plain"),
     "Release-reason_form": replace(RELEASE, reason_form="plain"),
+    "ResignRequest-reason_form": replace(RESIGN, reason_form="removal"),
 }
 
 

@@ -311,6 +311,8 @@ class ResignRequest:
     """The successor; None lets the leader choose the best node."""
     reason: str
     by_verdict: bool
+    reason_form: str = ""
+    """The `ReasonForm` of an operator's reason. Versions up to 0.5.0 send none."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -48,7 +48,7 @@ from watchdog.history.resignations import KILLED, KILLED_HINT, REASONS
 from watchdog.log.history_format import HistoryEntry
 from watchdog.status import legacy, legacy_reasons
 from watchdog.status.legacy import VIP_ANSWERS
-from watchdog.status.reasons import NO_REASON, SERVICE_CODES, Reason, ReasonCode
+from watchdog.status.reasons import NO_REASON, SERVICE_CODES, Reason, ReasonCode, ReasonForm
 from watchdog.status.two_node import FIREWALL_HINT
 from watchdog.status.voters import VoterReply
 
@@ -248,7 +248,7 @@ def _cause(context: _MoveContext) -> _Cause:
 def _resigned(context: _MoveContext, reason: Reason, end: HistoryEntry | None) -> _Cause:
     """Explain the reason that the coordinator gave when it stepped down."""
     former, command = context.move.former, _command_with(context, reason.text)
-    if legacy.is_member_removal(reason.text, former):
+    if legacy.move_form(reason.form, reason.text, former) is ReasonForm.REMOVAL:
         text = f"an operator removed or replaced {former} with `quorumdog node`"
         return _Cause(text, "", (command.entry,) if command else ())
     if command:

@@ -17,7 +17,7 @@ from typing import Final, NamedTuple
 from watchdog.history.fields import reason_of
 from watchdog.log.history_format import HistoryEntry
 from watchdog.status import legacy
-from watchdog.status.reasons import NO_REASON, Reason, ReasonCode
+from watchdog.status.reasons import NO_REASON, Reason, ReasonCode, ReasonForm
 
 OPENED: Final = "history_opened"
 WON: Final = "election_won"
@@ -267,9 +267,9 @@ def _tenures(histories: Sequence[NodeHistory]) -> list[_Tenure]:
         if (one := _observed_tenure(tenures, event)) is not None:
             _add_observation(one, event)
     for one, following in pairwise(tenures):
-        texts = [reason.text for reason in following.formers.get(one.winner, ())]
-        is_unused = all(legacy.is_release_without_vips(text, one.winner) for text in texts)
-        if texts and is_unused and not (one.is_own_record or one.lost):  # those have `had_vips`
+        forms = {reason.form for reason in following.formers.get(one.winner, ())}
+        is_unused = forms == {ReasonForm.HANDED_OVER}
+        if is_unused and not (one.is_own_record or one.lost):  # those have `had_vips`
             one.delay_ms = None
     return tenures
 
@@ -344,7 +344,9 @@ def _add_observation(one: _Tenure, event: NodeEvent) -> None:
     one.lost.pop(node, None)
     if former := entry.text("was"):
         one.at_ms = one.at_ms or event.at_ms
-        one.formers.setdefault(former, []).append(reason_of(entry))
+        if (reason := reason_of(entry)).text:  # so that observers of any version agree
+            reason = reason._replace(form=legacy.move_form(reason.form, reason.text, former))
+        one.formers.setdefault(former, []).append(reason)
 
 
 def _is_foreign(history: NodeHistory, entry: HistoryEntry) -> bool:

@@ -130,7 +130,7 @@ def _without_wording(effect: Effect) -> Effect:
     sent = effect.message
     if isinstance(sent, messages.Hello) and (sent.facts or sent.unfit_form):
         sent = replace(sent, facts=alarm_fields.removed_from(sent.facts), unfit_form="")
-    elif isinstance(sent, messages.Release):
+    elif isinstance(sent, messages.Release | messages.ResignRequest):
         sent = replace(sent, reason_form="")
     return effects.Send(effect.peer, sent)
 

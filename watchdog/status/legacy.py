@@ -107,6 +107,8 @@ def reason(code: str, text: str, form: str = "") -> Reason:
 def _derive_form(code: ReasonCode, text: str) -> ReasonForm:
     if prefix := next(filter(text.startswith, _FORM_PREFIXES), ""):
         return _FORM_PREFIXES[prefix]
+    if text.endswith((LEAVES_CLUSTER, HANDED_OVER)):
+        return ReasonForm.NONE  # only `move_form` knows which node the text must name
     return ReasonForm.LABELLED if text.startswith(f"{code}: ") else ReasonForm.PLAIN
 
 
@@ -130,9 +132,13 @@ def scheduling_delay_ms(text: str) -> tuple[int, int]:
     return (int(found[1]), int(found[2] or 0)) if found else (0, 0)
 
 
-def is_member_removal(text: str, node: str) -> bool:
-    """Return whether `text` is the reason of a switchover that precedes the removal of `node`."""
-    return text == node + LEAVES_CLUSTER
+def move_form(form: str, text: str, former: str) -> ReasonForm:
+    """Return the form of the reason for a move from `former`. Derive a missing one from `text`."""
+    derived = {
+        former + LEAVES_CLUSTER: ReasonForm.REMOVAL,
+        former + HANDED_OVER: ReasonForm.HANDED_OVER,
+    }
+    return _FORMS.get(form) or derived.get(text, ReasonForm.PLAIN)
 
 
 def role_code(code: RoleCode, words: str) -> RoleCode:
@@ -169,11 +175,6 @@ def exited_process(text: str) -> str:
     """Return the pid whose exit is the logged reason of a failed process check; "" if none."""
     found = re.search(r"\bpid (\d+)(?: ended| is exiting|; dying)", text)
     return found[1] if found else ""
-
-
-def is_release_without_vips(text: str, node: str) -> bool:
-    """Return whether the failover reason `text` implies that coordinator `node` never held VIPs."""
-    return text == node + HANDED_OVER
 
 
 def refusal_clause(text: str) -> str:

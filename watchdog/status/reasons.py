@@ -121,6 +121,10 @@ class ReasonForm(StrEnum):
     """The detail is a sentence whose subject is IT, such as "it does not run"."""
     UNATTENDED = "unattended"
     """The node process reports on PostgreSQL in place of the keeper."""
+    REMOVAL = "removal"
+    """A switchover that precedes the removal of the former coordinator from the members."""
+    HANDED_OVER = "handed_over"
+    """The former coordinator is reachable, but has sent no reason, as if it never had the VIPs."""
 
 
 NOT_HERE: Final = "not here: "

@@ -294,7 +294,15 @@ LAYOUTS: Final = (
     ),
     _layout(9, messages.Transfer, tenure=TENURE),
     _layout(10, messages.Ready, tenure=TENURE, ok=FLAG, reason=TEXT),
-    _layout(11, messages.ResignRequest, rid=U64, target=maybe(NAME), reason=TEXT, by_verdict=FLAG),
+    _layout(
+        11,
+        messages.ResignRequest,
+        rid=U64,
+        target=maybe(NAME),
+        reason=TEXT,
+        by_verdict=FLAG,
+        reason_form=added(TEXT),
+    ),
     _layout(12, messages.ResignReply, rid=U64, ok=FLAG, reason=TEXT),
     _layout(13, messages.StateRequest, rid=U64, seq=U64),
     _layout(

@@ -10,7 +10,7 @@ from ipc.spelling import refuse_misspelt
 
 WHOLE: dict[str, dict[str, object]] = {
     "form": {},
-    "switchover": {"to": "b", "reason": "x", "dry_run": False, "force": False},
+    "switchover": {"to": "b", "reason": "x", "dry_run": False, "force": False, "for_removal": True},
     "restart_servers": {"id": 7, "round": 2, "action": "restart", "node": "b", "pid": 9},
     "drill": {
         "nodes": ["b"],

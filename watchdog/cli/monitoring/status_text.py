@@ -28,7 +28,7 @@ from watchdog.conditions.codes import Code, Severity
 from watchdog.history.resignations import REASONS
 from watchdog.status import failover, health, legacy, move_phase, symptoms
 from watchdog.status.parse import normalize
-from watchdog.status.reasons import DRILL_REASON, SERVICE_CODES, ReasonCode
+from watchdog.status.reasons import DRILL_REASON, SERVICE_CODES, ReasonCode, ReasonForm
 from watchdog.status.reply import CheckStatus, FailoverProblem, MoveStatus, StatusReply, VipStatus
 
 WIDTH: Final = 100
@@ -333,7 +333,7 @@ def _cause(move: MoveStatus) -> str:
     if code is ReasonCode.SWITCHOVER:
         if text == DRILL_REASON:
             return ", by `quorumdog drill`"
-        if legacy.is_member_removal(text, former or ""):
+        if legacy.move_form(move["reason_form"], text, former or "") is ReasonForm.REMOVAL:
             return f", because {former} left the cluster"
         return ", by `quorumdog switchover`" + ("" if text in ("", "operator") else f" ({text})")
     if code is ReasonCode.SCHEDULED_SWITCHOVER:

@@ -137,7 +137,8 @@ class MemberOperation:
         status = self._daemon.status()
         leader = status["coordinator"]
         _print(f"{leader} is the coordinator, and hands over to {successor} first")
-        fields: dict[str, object] = {"to": successor, "reason": f"{leader}{legacy.LEAVES_CLUSTER}"}
+        reason = f"{leader}{legacy.LEAVES_CLUSTER}"
+        fields: dict[str, object] = {"to": successor, "reason": reason, "for_removal": True}
         self._daemon.ask("switchover", fields, timeout_s=REPLY_TIMEOUT_S)
         maintenance.wait_for_successor(self._daemon, status)
 

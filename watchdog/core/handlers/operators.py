@@ -33,7 +33,7 @@ from watchdog.core.members.membership import unknown_node_error
 from watchdog.core.messages import MaintenanceEntry, ResignReply, ResignRequest, WorkRequest
 from watchdog.core.two_node.takeover import OperatorTakeover
 from watchdog.status import legacy
-from watchdog.status.reasons import Reason, ReasonCode
+from watchdog.status.reasons import Reason, ReasonCode, ReasonForm
 from watchdog.timing.instant import SECOND, Instant
 
 NOTHING_TO_FORM: Final = (
@@ -129,7 +129,9 @@ class OperatorHandler:
 
     def _switchover(self, command: CommandReceived, now: Instant) -> None:
         parts = self._parts
-        reason = (command.reason or "switchover")[:REASON_MAX]
+        text = (command.reason or "switchover")[:REASON_MAX]
+        form = ReasonForm.REMOVAL if command.is_for_removal else ReasonForm.PLAIN
+        reason = Reason(ReasonCode.SWITCHOVER, text, form)
         if parts.leadership is not None:
             self._hand_over(command.target, reason, parts.ctx.me, command.rid, now)
             return
@@ -139,11 +141,13 @@ class OperatorHandler:
         elif command.target == leader:
             self._reply(command.rid, f"{leader} is the coordinator already", ok=False)
         else:
-            request = ResignRequest(command.rid, command.target, reason, by_verdict=False)
+            request = ResignRequest(
+                command.rid, command.target, text, by_verdict=False, reason_form=form.value
+            )
             self._forward(leader, request, now)
 
     def _hand_over(
-        self, target: str | None, reason: str, asker: str, rid: int, now: Instant
+        self, target: str | None, reason: Reason, asker: str, rid: int, now: Instant
     ) -> None:
         parts, leadership = self._parts, self._parts.leadership
         if leadership is None:
@@ -155,13 +159,8 @@ class OperatorHandler:
             parts.handover.answer(asker, rid, objection, now, ok=False)
             return
         is_named = target is not None
-        parts.handover.ask_ready(
-            TransferOffer(
-                chosen, Reason(ReasonCode.SWITCHOVER, reason), asker, rid, is_named=is_named
-            ),
-            leadership,
-            now,
-        )
+        offer = TransferOffer(chosen, reason, asker, rid, is_named=is_named)
+        parts.handover.ask_ready(offer, leadership, now)
 
     def _objection(self, target: str | None, now: Instant) -> str:
         """Return why a handover to `target` cannot begin now; "" if it can."""
@@ -182,7 +181,10 @@ class OperatorHandler:
         """Handle a forwarded switchover, or a peer that considers this coordinator unhealthy."""
         parts, leadership = self._parts, self._parts.active
         if not request.by_verdict:
-            self._hand_over(request.target, request.reason, peer, request.rid, now)
+            form = legacy.move_form(request.reason_form, request.reason, parts.ctx.me)
+            form = form if form is ReasonForm.REMOVAL else ReasonForm.PLAIN
+            reason = Reason(ReasonCode.SWITCHOVER, request.reason, form)
+            self._hand_over(request.target, reason, peer, request.rid, now)
             return
         # Here `rid` names the tenure, so that a delayed request cannot depose a re-elected leader.
         if leadership is None or request.rid != leadership.tenure.no or parts.is_starting_workloads:

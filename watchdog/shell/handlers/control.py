@@ -457,7 +457,9 @@ class ControlHandler:
             return bad("; ".join(filter(None, error.args)))
         if verb.dry_run:
             return ok({"MESSAGE": f"{target} would take over from {body['coordinator']}"})
-        reply = await self._command_core(client, Command.SWITCHOVER, target, verb.reason)
+        reply = await self._command_core(
+            client, Command.SWITCHOVER, target, verb.reason, is_for_removal=verb.for_removal
+        )
         if verb.force and reply.kind == OK and self._plan.node.postgresql is not None:
             with contextlib.suppress(TimeoutError):  # a keeper of 0.5.0 or older does not answer
                 async with asyncio.timeout(EVICT_WAIT_S):
@@ -487,6 +489,8 @@ class ControlHandler:
         nodes: tuple[str, ...] = (),
         work: MaintenanceEntry | None = None,
         change: MemberChange | None = None,
+        *,
+        is_for_removal: bool = False,
     ) -> Reply:
         self._rid += 1
         rid = self._rid
@@ -498,7 +502,9 @@ class ControlHandler:
             uid=client.uid,
         )
         self._waiting[rid] = asyncio.get_running_loop().create_future()
-        self._inbox.put_local(CommandReceived(rid, command, target, reason, nodes, work, change))
+        self._inbox.put_local(
+            CommandReceived(rid, command, target, reason, nodes, work, change, is_for_removal)
+        )
         try:
             return await self._waiting[rid]
         finally:

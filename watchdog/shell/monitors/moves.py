@@ -13,7 +13,7 @@ from watchdog.core.messages import Beacon, Message, Release, Tenure, Vote
 from watchdog.core.states import State
 from watchdog.core.status import CoreStatus, StatusSummary
 from watchdog.status import legacy
-from watchdog.status.reasons import Reason, ReasonCode
+from watchdog.status.reasons import Reason, ReasonCode, ReasonForm
 
 
 @dataclass(frozen=True, slots=True)
@@ -136,4 +136,4 @@ class MoveTracker:
         lost = next((row["reason"] for row in rows), "")
         if lost:
             return Reason(ReasonCode.SILENT, f"{former}{legacy.IS_LOST}{lost}")
-        return Reason(ReasonCode.OTHER, former + legacy.HANDED_OVER)
+        return Reason(ReasonCode.OTHER, former + legacy.HANDED_OVER, ReasonForm.HANDED_OVER)

@@ -98,6 +98,16 @@ def test_a_move_caused_by_maintenance_is_explained(reason: str, cause: str) -> N
     assert found.besides == () or kind == "switchover"
 
 
+@pytest.mark.parametrize(
+    ("text", "form"), [("reworded", "removal"), ("a leaves the cluster", "plain")]
+)
+def test_why_recognizes_a_removal_by_the_form_of_its_reason(text, form) -> None:
+    cluster = Cluster()
+    cluster.a.say("resigns", term=5, reason=text, reason_code="switchover", reason_form=form)
+    cluster.elect("b", 6, "a", text)
+    assert ("removed or replaced a" in why(cluster).cause) is (form == "removal")
+
+
 def test_why_explains_a_coordinator_that_was_removed() -> None:
     """The command hands over by a switchover, and the history of that node is not asked."""
     cluster, reason = Cluster(), "a leaves the cluster"

@@ -194,6 +194,20 @@ def test_a_node_that_never_took_the_vips_is_not_a_move_when_it_is_off(is_legacy)
     assert routes(cluster.histories(b="down")) == [">a", "a>c"]
 
 
+@pytest.mark.parametrize(
+    ("text", "form", "expected"),
+    [("reworded", "handed_over", [">a", "a>c"]), ("b handed over", "plain", [">a", "a>b", "b>c"])],
+)
+def test_the_form_of_a_reason_shows_that_a_node_never_took_the_vips(text, form, expected):
+    cluster = Cluster()
+    cluster.resign("a", 5, "stop")
+    cluster.c.say("coordinator_changed", coordinator="b", was="a", reason="stop", term=6)
+    cluster.a.say(
+        "coordinator_changed", coordinator="c", was="b", reason=text, reason_form=form, term=7
+    )
+    assert routes(cluster.histories(b="down")) == expected
+
+
 def test_a_cloned_history_adds_no_move_and_no_event():
     cluster = Cluster()
     cluster.b.say("node_exited", why="code -9")

@@ -161,6 +161,7 @@ def test_only_fields_with_a_default_may_be_missing() -> None:
         ("Release", "reason_code"): "",
         ("Hello", "unfit_form"): "",
         ("Release", "reason_form"): "",
+        ("ResignRequest", "reason_form"): "",
         ("Hello", "vetoed"): False,
         ("Hello", "unwatched"): False,
         ("Hello", "vips_down"): 0,

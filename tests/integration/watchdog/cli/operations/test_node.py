@@ -60,6 +60,7 @@ class FakeCluster:
         if body["verb"] == "status":
             return ok(view(samples.plan(), self.core, ProcessState({}, {}, "rt"), None))
         if body["verb"] == "switchover":
+            assert parse_verb(body).for_removal
             self.core["coordinator"] = body["to"]
             self.done.append("switchover")
             return ok()

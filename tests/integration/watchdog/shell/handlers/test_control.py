@@ -367,15 +367,20 @@ def test_only_an_administrator_rotates_the_key() -> None:
 
 
 @pytest.mark.parametrize("client", [ROOT, US, OPERATOR], ids=["root", "own user", "admin_uids"])
-def test_administrator_commands_the_core_and_gets_its_answer(client: Client) -> None:
+@pytest.mark.parametrize("for_removal", [False, True])
+def test_administrator_commands_the_core_and_gets_its_answer(
+    client: Client, *, for_removal: bool
+) -> None:
     """The reply waits for the core's Reply with the same number."""
 
     async def story(rig: ControlRig) -> None:
-        body = Native(Switchover("beta", "update", dry_run=False))
+        body = Native(Switchover("beta", "update", dry_run=False, for_removal=for_removal))
         async with asyncio.TaskGroup() as tasks:
             answer = tasks.create_task(rig.control.handle(client, body))
             command = await rig.command()
-            assert command == CommandReceived(command.rid, Command.SWITCHOVER, "beta", "update")
+            assert command == CommandReceived(
+                command.rid, Command.SWITCHOVER, "beta", "update", is_for_removal=for_removal
+            )
             assert not answer.done()
             rig.control.answer(command.rid, ok=True, text="handing over to beta")
             assert message(await answer) == ("7", "handing over to beta")

@@ -20,7 +20,7 @@ from watchdog.shell.monitors.moves import LastMove
 from watchdog.shell.views.status import LifecheckState, ProcessState, view
 from watchdog.status import health as health_module
 from watchdog.status import inspection
-from watchdog.status.reasons import Reason, ReasonCode
+from watchdog.status.reasons import Reason, ReasonCode, ReasonForm
 
 NOW = datetime(2026, 1, 2, 6, 30, tzinfo=UTC)
 exit_code = normalizing(health_module.exit_code)
@@ -856,6 +856,20 @@ def test_the_last_move_is_one_plain_sentence(code: ReasonCode) -> None:
     sentence = text.partition("last move: ")[2]
     assert sentence.startswith("beta -> alpha, 3 hours ago")
     assert not set("{_:") & set(sentence)
+
+
+@pytest.mark.parametrize(
+    ("text", "form", "is_removal"),
+    [
+        ("reworded", ReasonForm.REMOVAL, True),
+        ("beta leaves the cluster", ReasonForm.PLAIN, False),
+        ("beta leaves the cluster", ReasonForm.NONE, True),
+        ("Bob leaves the cluster", ReasonForm.NONE, False),
+    ],
+)
+def test_the_last_move_is_a_removal_by_its_form_or_else_by_its_text(text, form, is_removal) -> None:
+    shown = render(body(move=replace(MOVE, reason=Reason(ReasonCode.SWITCHOVER, text, form))))
+    assert ("because beta left the cluster" in shown) is is_removal
 
 
 def test_the_first_election_is_not_a_move() -> None:

@@ -111,7 +111,9 @@ def test_a_follower_forwards_a_switchover_and_relays_the_reply() -> None:
     rig = following()
     effects = command(rig, ev.Command.SWITCHOVER, 7, "a", "maintenance")
     asked = [(peer, r) for peer, r in sent(effects, ResignRequest)]
-    assert asked == [("b", ResignRequest(7, "a", "maintenance", by_verdict=False))]
+    assert asked == [
+        ("b", ResignRequest(7, "a", "maintenance", by_verdict=False, reason_form="plain"))
+    ]
     rig.hear("b", ResignReply(7, ok=True, reason="handing over to a"))
     rig.hear("b", ResignReply(7, ok=True, reason="handing over to a"))
     rig.advance(3000)
@@ -167,6 +169,36 @@ def test_the_leader_answers_the_node_that_asked() -> None:
         ("c", ResignReply(31, ok=True, reason="handing over to b"))
     ]
     assert replies(rig) == []
+
+
+def test_a_follower_forwards_that_a_switchover_precedes_a_removal() -> None:
+    effects = following().step(ev.CommandReceived(7, ev.Command.SWITCHOVER, is_for_removal=True))
+    assert [r.reason_form for _, r in sent(effects, ResignRequest)] == ["removal"]
+
+
+def test_the_leader_announces_that_its_own_switchover_precedes_a_removal() -> None:
+    rig = leader()
+    rig.step(ev.CommandReceived(7, ev.Command.SWITCHOVER, "b", "reworded", is_for_removal=True))
+    rig.advance(BEACON_MS)
+    assert {r.reason_form for _, r in sent(rig.log, Release)} == {"removal"}
+
+
+@pytest.mark.parametrize(
+    ("text", "form", "announced"),
+    [
+        ("reworded", "removal", "removal"),
+        ("a leaves the cluster", "plain", "plain"),
+        ("a leaves the cluster", "", "removal"),
+        ("c leaves the cluster", "", "plain"),
+        ("not here: x", "", "plain"),
+        ("x", "newer", "plain"),
+    ],
+)
+def test_the_leader_reads_a_forwarded_reason_only_if_it_has_no_form(text, form, announced) -> None:
+    rig = leader()
+    rig.hear("c", ResignRequest(31, "b", text, by_verdict=False, reason_form=form))
+    rig.advance(BEACON_MS)
+    assert {(r.reason, r.reason_form) for _, r in sent(rig.log, Release)} == {(text, announced)}
 
 
 def test_a_node_that_does_not_lead_refuses_to_hand_over() -> None:

@@ -5,9 +5,10 @@ from typing import Any
 from tests.unit.watchdog.shell.samples import core_status
 from watchdog.core.messages import Beacon, Release, Tenure, Vote
 from watchdog.shell.monitors.moves import LastMove, MoveTracker, TenureEnd
-from watchdog.status.reasons import Reason, ReasonCode
+from watchdog.status.reasons import Reason, ReasonCode, ReasonForm
 from watchdog.timing.instant import Instant
 
+HANDED_OVER = Reason(ReasonCode.OTHER, "beta handed over", ReasonForm.HANDED_OVER)
 FIRST_SEEN = Reason(ReasonCode.FIRST_SEEN, "first seen")
 
 
@@ -47,7 +48,7 @@ def test_the_end_of_the_old_tenure_gives_the_reason_once() -> None:
     moved = moves.update(led_by("beta", end), lambda: "2")
     assert moved == LastMove("alpha", "beta", "2", Reason(ReasonCode.SWITCHOVER, "kernel update"))
     back = moves.update(led_by("alpha", end), lambda: "3")
-    assert back == LastMove("beta", "alpha", "3", Reason(ReasonCode.OTHER, "beta handed over"))
+    assert back == LastMove("beta", "alpha", "3", HANDED_OVER)
 
 
 def test_a_move_from_a_lost_coordinator_has_the_connection_error_as_its_reason() -> None:
@@ -66,7 +67,7 @@ def test_a_reachable_but_unhealthy_coordinator_is_not_reported_as_lost() -> None
     moves.update(led_by("beta"), lambda: "1")
     move = moves.update(core, lambda: "2")
     assert move is not None
-    assert move.reason == Reason(ReasonCode.OTHER, "beta handed over")
+    assert move.reason == HANDED_OVER
 
 
 def follow(moves: MoveTracker, tenure: Tenure, epoch: int, core: dict[str, Any]) -> None:
