@@ -20,11 +20,7 @@ RELAYS = {
     "watchdog/core/handlers/guardian.py": "warned",
 }
 """These pass on the alarm in an event, which has only a text if an older version made it."""
-DECODING = (
-    "watchdog/status/findings.py",
-    "watchdog/core/readiness/drill.py",
-    "watchdog/shell/handlers/drill.py",
-)
+DECODING = ("watchdog/status/findings.py",)
 QUOTING = {
     "the guardian": "NOT_READY FIREWALL_FILE_UNSAFE VIP_CONFLICT VIP_ON_SUSPECTS TAKEOVER_BLOCKED",
     "a refusal": "HANDOVER_FAILED SWITCHOVER_CANCELLED SUCCESSOR_FAILED SWITCHOVER_FAILED",

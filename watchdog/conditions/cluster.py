@@ -49,6 +49,7 @@ QUORUM_UNKNOWN: Final = COORDINATOR_UNKNOWN.variant(cause="this node has no quor
 COORDINATOR_UNCONFIRMED: Final = NO_COORDINATOR.variant(
     cause="{peer} claims to be the coordinator, but {local} cannot confirm it",
     remedy="try again in a moment, or run `quorumdog status` on {peer}",
+    repair="",
 )
 ONLY_DRAINED_LEFT: Final = NO_COORDINATOR.variant(
     cause="no node is the coordinator, because {peer} is drained and no other node can take over",
@@ -94,6 +95,7 @@ ISOLATED: Final = QUORUM_LOST.variant(
     "node, so they are down or are serving without it",
     remedy="check the network of {local}, and run `quorumdog status` on another node; if the "
     "missing nodes are permanently down, see `quorumdog form --help`",
+    repair="",
 )
 CLOSED_BY_PEERS: Final = QUORUM_LOST.variant(
     remedy="if peers keep closing the connection after a clone of this node ran, restart it"
@@ -152,6 +154,7 @@ PAIR_MODE_PENDING: Final = NO_QUORUM.variant(
 QUORUM_OUT_OF_REACH: Final = NO_QUORUM.variant(
     cause="the other members do not reach a quorum without {coordinator}",
     remedy="run `quorumdog status` on each of them",
+    repair="",
 )
 
 NO_OTHER_MEMBER: Final = Condition(

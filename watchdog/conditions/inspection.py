@@ -48,6 +48,7 @@ NOTIFY_FAILED: Final = Condition(
     confirm="The events `notify_failed` and `hook_output` in that node's log have the details.",
     cause="a notify script failed when {node} last took over: {error}",
     remedy="see its output in the log on {node}, repair it, then run `quorumdog drill`",
+    repair="",
     traits=Trait.NEEDS_RESUME,
 )
 PEER_PORT_CLOSED: Final = Condition(

@@ -100,6 +100,8 @@ class Problem(NamedTuple):
 
     That advice replaces `remedy` if nothing prevents the switchover.
     """
+    repair: Text | None = None
+    """See `Condition.repair`."""
 
     def without_impact(self) -> "Problem":
         return self._replace(impact=Impact.NONE, blocks_switchover=False)
@@ -136,6 +138,7 @@ class _Changes(TypedDict, total=False):
     explains: tuple[Code | PostgresqlCode, ...]
     traits: Trait
     separator: Separator
+    repair: str | None
 
 
 class Condition(NamedTuple):
@@ -158,9 +161,17 @@ class Condition(NamedTuple):
     is_variant: bool = False
     separator: Separator = "; "
     """What joins the cause and the remedy in `Report.text`."""
+    repair: str | None = None
+    """The template that replaces `remedy` after a failed drill, if that would not fit.
+
+    The drill has then moved the VIPs away, and `status` already advises another drill. It is "" if
+    nothing is left to advise.
+    """
 
     def variant(self, **changes: Unpack[_Changes]) -> "Condition":
         """Declare a special case with the same code, but with other texts or effects."""
+        if "remedy" in changes:
+            changes.setdefault("repair", None)
         return self._replace(is_variant=True, **changes)
 
     def at(self, node: str | None, /, **fields: Value) -> Problem:
@@ -178,6 +189,7 @@ class Condition(NamedTuple):
             tuple(map(status_code, self.explains)),
             Trait.WINS_ANYWAY in self.traits,
             Trait.DETAILED in self.traits,
+            repair=None if self.repair is None else Text(self.repair, fields),
         )
 
     def report(self, **fields: Value) -> Report:

@@ -59,10 +59,13 @@ VIP_UNREACHABLE: Final = Condition(
     confirm="Run `arping` or `ndisc6` for the VIP on another machine of that network.",
     cause="{observers} cannot reach {vips} on {node}{evidence}",
     remedy=MOVE_FIRST + _WIRING,
+    repair=_WIRING,
     explains=_CUT_OFF,
 )
 VIP_UNANSWERED: Final = VIP_UNREACHABLE.variant(
-    cause="{observers} cannot reach {vips} on {node}: {detail}", remedy=MOVE_FIRST + "{repair}"
+    cause="{observers} cannot reach {vips} on {node}: {detail}",
+    remedy=MOVE_FIRST + "{repair}",
+    repair="{repair}",
 )
 VIP_NETWORK: Final = Condition(
     Code.VIP_NETWORK,
@@ -314,6 +317,7 @@ NETWORK_UNVERIFIED: Final = Condition(
     confirm="Only a move of the VIPs shows whether clients reach that standby.",
     cause="{node} and {other} do not see each other's {requests} on {interface}",
     remedy="`quorumdog drill` tests whether it can serve",
+    repair="",
     traits=Trait.NEEDS_RESUME,
 )
 NETWORK_TOO_LARGE: Final = NETWORK_UNVERIFIED.variant(

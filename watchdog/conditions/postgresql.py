@@ -122,6 +122,7 @@ UNTESTED_VERSION: Final = Condition(
     confirm="Read `PG_VERSION` in the data directory.",
     cause="PostgreSQL {major} is untested: {newest} is the newest tested version",
     remedy="test a move with `quorumdog drill`, and upgrade quorumdog when you can",
+    repair="",
     traits=Trait.NEEDS_RESUME,
 )
 PROGRAMS_MISSING: Final = Condition(

@@ -62,7 +62,7 @@ def failed_check(node: str, check: CheckStatus, *, is_shared: bool = False) -> P
 
 def encoded(problem: Problem) -> FailoverProblem:
     """Render a problem for a status reply."""
-    return {
+    row: FailoverProblem = {
         "node": problem.node,
         "code": str(problem.code),
         "text": str(problem.text),
@@ -71,6 +71,9 @@ def encoded(problem: Problem) -> FailoverProblem:
         "severity": problem.severity.value,
         "blocks_switchover": problem.blocks_switchover,
     }
+    if problem.repair is not None:
+        row["repair"] = str(problem.repair)
+    return row
 
 
 # --- nobody holds the VIPs

@@ -5,7 +5,7 @@ that each one publishes to its peers under a topic name (see facts.py).
 """
 
 from enum import StrEnum
-from typing import Final, TypedDict
+from typing import Final, NotRequired, TypedDict
 
 from watchdog.status.reply import StatusReply
 
@@ -127,6 +127,10 @@ class DrillFailure(TypedDict):
     node: str | None
     text: str
     remedy: str
+    detail: NotRequired[str]
+    """`text` for a sentence that already names the node. Reports omit it, and `repair`."""
+    repair: NotRequired[str]
+    """What replaces `remedy` once the drill has moved the service away; "" for no advice."""
 
 
 def failure(node: str | None, text: str, remedy: str) -> DrillFailure:

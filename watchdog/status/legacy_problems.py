@@ -9,7 +9,6 @@ the catalogue.
 import re
 from typing import Final
 
-from watchdog.conditions.network import MOVE_FIRST
 from watchdog.status.legacy import RESET_REMEDY
 
 _REMEDY: Final = (
@@ -54,17 +53,3 @@ def conflicting_addresses(text: str) -> tuple[str, str]:
     words = (word.strip("(),;") for word in text.split())
     addresses = (word for word in words if word.count(".") == 3 or word.count(":") > 1)
     return next(addresses, ""), next(addresses, "")
-
-
-def drill_cause(node: str, cause: str) -> str:
-    """Return the stored cause of a failed drill, for a sentence that already names `node`."""
-    return cause.removeprefix(f"on {node}, ").replace(f" on {node}:", ":", 1)
-
-
-def without_switchover(remedy: str) -> str:
-    """Return a remedy from a status reply without its first step, if that is a switchover."""
-    return remedy.removeprefix(MOVE_FIRST)
-
-
-def refers_to_status_or_drill(remedy: str) -> bool:
-    return "quorumdog status" in remedy or "quorumdog drill" in remedy

@@ -379,6 +379,8 @@ class FailoverProblem(TypedDict):
     severity: str
     blocks_switchover: bool
     """A switchover to `node` would be refused, or would not restore the whole service."""
+    repair: NotRequired[str]
+    """What replaces `remedy` after a failed drill, if anything does; "" for no advice."""
 
 
 class FailoverStatus(TypedDict):

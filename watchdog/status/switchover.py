@@ -38,6 +38,10 @@ class SwitchoverError(Exception):
     """A switchover is refused or has failed. The arguments are the cause and the remedy."""
 
 
+class NotReadyError(SwitchoverError):
+    """The successor took over, but is not ready. The advice only says where to find the cause."""
+
+
 def choose(body: StatusReply, wanted: str | None, able: Collection[str], *, force: bool) -> str:
     """Return the node to switch over to: `wanted`, or else the best. Raises SwitchoverError.
 
@@ -176,7 +180,7 @@ def _is_ready(body: StatusReply, successor: str, elapsed_s: float, needed_s: flo
     """
     advice = f"`quorumdog status` and the log on {successor} show the reason"
     if _coordinator(body) != successor:
-        raise SwitchoverError(_reverted(body, successor), advice)
+        raise NotReadyError(_reverted(body, successor), advice)
     if body["coordinator_ready"]:
         return True
     if body["coordinator"] is None:  # only the successor's services show how far it is
@@ -184,7 +188,7 @@ def _is_ready(body: StatusReply, successor: str, elapsed_s: float, needed_s: flo
         if services.have_started(body, successor):
             return True
     if failure := services.failure(body):
-        raise SwitchoverError(f"{successor} is the coordinator, but {failure}", advice)
+        raise NotReadyError(f"{successor} is the coordinator, but {failure}", advice)
     timeout_s = WAIT_S + max(body["hook_timeout_s"], needed_s) + body["external_timeout_s"]
     if elapsed_s >= timeout_s or any(x["state"] == State.MISCONFIGURED for x in body["external"]):
         for one in health.problems(body):
@@ -194,7 +198,7 @@ def _is_ready(body: StatusReply, successor: str, elapsed_s: float, needed_s: flo
         what = f"the escalation hook of {successor} has not succeeded within {timeout_s:g} s"
         if waiting := services.waiting(body):
             what = f"{successor} is not ready within {timeout_s:g} s: {waiting}"
-        raise SwitchoverError(what, advice)
+        raise NotReadyError(what, advice)
     return False
 
 

@@ -24,7 +24,7 @@ from watchdog.core.readiness.probes import (
     unpack,
 )
 from watchdog.core.status import CoreNodeStatus
-from watchdog.status import facts, health, legacy_problems, services, switchover
+from watchdog.status import facts, health, services, switchover
 from watchdog.status.drill import (
     DRILL,
     SERVED,
@@ -84,13 +84,12 @@ def problems(cluster: Evidence) -> Iterator[Problem]:
     for row in cluster.rows:
         name, fact = row["name"], facts.read(row["facts"], SERVED, ServedFact)
         if row["reachable"] and fact and fact["failure"]:
-            cause = legacy_problems.drill_cause(name, fact["failure"]["cause"])
             is_leader = row is cluster.coordinator
             failed = (
                 conditions.DRILL_FAILED_ON_COORDINATOR if is_leader else conditions.DRILL_FAILED
             )
             repair = fact["failure"]["remedy"] or "repair that"
-            problem = failed.at(name, detail=cause, repair=repair)
+            problem = failed.at(name, detail=fact["failure"]["cause"], repair=repair)
             # A new drill must see the latest failure of the hook.
             yield problem._replace(explains=()) if drills else problem
     for name in drills:
@@ -108,17 +107,26 @@ def shortened(text: str) -> str:
     return truncated(text.encode("ascii", "replace").decode(), TEXT_BYTES_MAX)
 
 
-def lasting_remedy(remedy: str) -> str:
-    """Return the advice to show in `status` after a failed drill.
+def lasting_remedy(cause: DrillFailure) -> str:
+    """Return the advice to show in `status` after a failed drill; "" if it is too long."""
+    remedy = cause.get("repair", cause["remedy"])
+    return "" if len(remedy) > REMEDY_SIZE_MAX else shortened(remedy)
 
-    Return "" if `remedy` is too long, or refers to `quorumdog status` or `quorumdog drill`.
-    """
-    is_circular = legacy_problems.refers_to_status_or_drill(remedy)
-    return "" if is_circular or len(remedy) > REMEDY_SIZE_MAX else shortened(remedy)
+
+def unexplained(name: str, text: str, advice: str = "see `quorumdog status`") -> DrillFailure:
+    """Return a failure whose `advice` refers to `status`, which must therefore not repeat it."""
+    return {**failure(name, text, advice), "repair": ""}
+
+
+def _failure_on(name: str, detail: str, remedy: str) -> DrillFailure:
+    return {**failure(name, f"on {name}, {detail}", remedy), "detail": detail}
 
 
 def _first(found: Iterable[FailoverProblem]) -> DrillFailure | None:
-    return next((failure(one["node"], one["text"], one["remedy"]) for one in found), None)
+    if (one := next(iter(found), None)) is None:
+        return None
+    cause = failure(one["node"], one["text"], one["remedy"])
+    return {**cause, "repair": one["repair"]} if "repair" in one else cause
 
 
 # --- before a move
@@ -230,9 +238,9 @@ def missing_udp_port(name: str, needed: set[int], own: SelfReport | None) -> Dri
     if not own or own["udp_ports"] is None or needed <= {*own["udp_ports"]}:
         return None
     port = min(needed - {*own["udp_ports"]})
-    text = f"on {name}, no server listens on UDP port {port} at a VIP, but one did before"
+    detail = f"no server listens on UDP port {port} at a VIP, but one did before"
     remedy = f"check that server; if clients do not need it, add --ignore-port {port}"
-    return failure(name, text, remedy)
+    return _failure_on(name, detail, remedy)
 
 
 def stepped_down(before: StatusReply, body: StatusReply, name: str) -> DrillFailure:
@@ -373,7 +381,7 @@ def describe_loss(name: str, endpoint: Endpoint, error: str, port: int | None) -
         remedy = f"install the current certificate on {name}, and reload the server"
     elif port:
         remedy += f"; if clients do not need that port, add --ignore-port {port}"
-    return failure(name, f"on {name}, {endpoint} {error}, but worked before", remedy)
+    return _failure_on(name, f"{endpoint} {error}, but worked before", remedy)
 
 
 def evidence(body: StatusReply, answers: Answers, own: SelfReport | None) -> list[str]:

@@ -35,7 +35,6 @@ from watchdog.status.drill import (
     failure,
     interference,
 )
-from watchdog.status.legacy_problems import without_switchover
 from watchdog.status.parse import normalize
 from watchdog.status.reasons import DRILL_REASON, ReasonCode
 from watchdog.status.reply import StatusReply
@@ -53,7 +52,6 @@ STARTUP_S: Final = 10.0
 """How long a server that a hook has started may take to answer."""
 REJOIN_S: Final = 120.0
 ORDERED: Final = (ReasonCode.SWITCHOVER, ReasonCode.SCHEDULED_SWITCHOVER, ReasonCode.DRAINED)
-SEE_STATUS: Final = "see `quorumdog status`"
 
 HandOver = Callable[[str, str], Awaitable[Reply]]
 """Orders a switchover to a node, with a reason, in the name of the operator."""
@@ -80,6 +78,7 @@ class DrillError(Exception):
     ) -> None:
         super().__init__(cause["text"])
         self.cause, self.result, self.is_proven = cause, result, is_proven
+        self.reported = _reported(cause)
 
 
 class DrillHandler:
@@ -107,7 +106,7 @@ class DrillHandler:
         body = normalize(self._cluster.status())
         drill = DrillRun(self._cluster, hand_over, request, body)
         if cause := _rival(rivals) if rivals else rules.refusal(body, drill.targets):
-            drill.report["result"], drill.report["failure"] = DrillResult.REFUSED, cause
+            drill.report["result"], drill.report["failure"] = DrillResult.REFUSED, _reported(cause)
         elif request.dry_run:
             drill.report["result"] = DrillResult.PLANNED
         else:
@@ -190,7 +189,7 @@ class DrillRun:
                 await self._await_standby(name)
             result, report["serving"] = DrillResult.PASSED, True
         except DrillError as error:
-            result, report["failure"] = error.result, error.cause
+            result, report["failure"] = error.result, error.reported
             if report["moves"]:
                 self._print(f"stopping: {error}")
                 await self._record_failure(error, report["moves"][-1]["to"])
@@ -320,7 +319,7 @@ class DrillRun:
         while (reply := await self._hand_over(name, DRILL_REASON)).kind != OK:
             if _now_s() >= until_s:
                 text = f"cannot switch over to {name}: {(reply.body or {}).get('MESSAGE')}"
-                raise DrillError(failure(name, text, SEE_STATUS))
+                raise DrillError(rules.unexplained(name, text))
             if (await self._poll(HOLD_POLL_S))["coordinator"] == name:
                 self._begin_move(name, former)  # the cluster was already moving there
                 return
@@ -333,7 +332,10 @@ class DrillRun:
             self._check_services(name)
             is_proven = progress.successor == name
             if not is_proven or self._body["coordinator"] == name:
-                raise DrillError(failure(name, *error.args), is_proven=is_proven) from None
+                describe = (
+                    rules.unexplained if isinstance(error, switchover.NotReadyError) else failure
+                )
+                raise DrillError(describe(name, *error.args), is_proven=is_proven) from None
         else:
             move["outage_s"] = round(_now_s() - self._moved_s, 2)
 
@@ -430,9 +432,9 @@ class DrillRun:
         if own and own["doubt"]:
             return failure(name, own["doubt"], f"repair the checked service on {name}")
         if rules.is_pending(body):
-            return failure(name, f"the probes of the VIPs on {name} have no result", SEE_STATUS)
+            return rules.unexplained(name, f"the probes of the VIPs on {name} have no result")
         if not body["coordinator_ready"]:
-            return failure(name, f"{name} has not started everything", SEE_STATUS)
+            return rules.unexplained(name, f"{name} has not started everything")
         return None
 
     async def _hold(self, move: DrillMove, own: SelfReport | None) -> None:
@@ -484,11 +486,12 @@ class DrillRun:
                 move["ok"], move["outage_s"], move["verified"] = False, None, []
             self._failed_s = self._failed_s or self._moved_s
             self._failed.add(name)
-            error.cause["node"] = name
-            error.cause["remedy"] = without_switchover(error.cause["remedy"])  # the drill does
+            cause = error.cause
+            error.reported["node"] = name
+            error.reported["remedy"] = cause.get("repair") or cause["remedy"]
             found: NodeFailure = {
-                "cause": rules.shortened(str(error)),
-                "remedy": rules.lasting_remedy(error.cause["remedy"]),
+                "cause": rules.shortened(cause.get("detail", cause["text"])),
+                "remedy": rules.lasting_remedy(cause),
                 "ports": [
                     int(x.target)
                     for x in self._lost
@@ -608,6 +611,10 @@ class DrillRun:
     def _note(self, gap: str) -> None:
         if gap not in self.report["not_verified"]:
             self.report["not_verified"].append(gap)
+
+
+def _reported(cause: DrillFailure) -> DrillFailure:
+    return failure(cause["node"], cause["text"], cause["remedy"])
 
 
 def _rival(nodes: list[str]) -> DrillFailure:

@@ -9,7 +9,6 @@ import pytest
 
 from ipc.messages import Drill, bad, ok
 from tests.unit.watchdog.shell import samples
-from watchdog.conditions.network import MOVE_FIRST
 from watchdog.core.events import FactReported
 from watchdog.core.readiness import drill as rules
 from watchdog.core.readiness.evidence import Evidence, Workloads
@@ -225,14 +224,22 @@ def test_a_failed_node_is_cleared_once_it_has_served_without_an_outage(cluster) 
 
 
 def test_status_keeps_the_remedy_of_a_failed_drill_without_advising_another_move(cluster) -> None:
-    outage = {"severity": "outage", "remedy": f"{MOVE_FIRST}check the cable"}
+    outage = {"severity": "outage", "remedy": "reworded", "repair": "check the cable"}
     cluster.after["b"] = 1, partial(cluster.problems.append, outage)
     cluster.after["a"] = 0, cluster.problems.clear
     assert cluster.outcome() == ("failed", "aba", "b")
-    assert cluster.report["failure"]["remedy"] == "check the cable"
+    assert cluster.report["failure"] == {"node": "b", "text": "", "remedy": "check the cable"}
     core = cluster.core()
     (problem,) = rules.problems(Evidence(core, core["nodes"], Workloads()))
     assert str(problem.remedy) == "check the cable; then run `quorumdog drill b`"
+
+
+def test_status_does_not_refer_to_itself_for_a_node_that_never_got_ready(cluster) -> None:
+    status = cluster.status
+    cluster.status = lambda: status() | {"coordinator_ready": cluster.leaders[-1] != "b"}
+    assert cluster.outcome() == ("failed", "aba", "b")
+    assert "`quorumdog status`" in cluster.report["failure"]["remedy"]
+    assert facts.read(cluster.facts["b"], SERVED, ServedFact)["failure"]["remedy"] == ""
 
 
 def test_a_failover_to_the_original_node_replaces_the_switch_back(cluster) -> None:

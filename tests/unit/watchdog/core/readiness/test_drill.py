@@ -1,8 +1,12 @@
 """Which evidence counts against a node in a drill."""
 
+import re
+
 import pytest
 
+from watchdog.conditions import catalog, network
 from watchdog.core.readiness import drill
+from watchdog.status.diagnosis import encoded
 from watchdog.status.parse import normalize
 
 BODY = normalize({"coordinator": "b", "vips": [{"address": "fd00::1/64"}]})
@@ -154,8 +158,33 @@ def test_a_healthy_standby_is_visited_and_a_drained_one_is_left_out() -> None:
 
 
 def test_a_stored_remedy_is_ascii_and_does_not_refer_to_status() -> None:
-    assert drill.lasting_remedy("mount /caf\u00e9") == "mount /caf?"
-    assert drill.lasting_remedy("see `quorumdog status`") == ""
+    assert drill.lasting_remedy(drill.failure("b", "", "mount /caf\u00e9")) == "mount /caf?"
+    assert drill.lasting_remedy(drill.unexplained("b", "", "reworded")) == ""
+
+
+def test_no_problem_leaves_the_advice_to_move_or_to_look_again_after_a_drill() -> None:
+    """If this fails, declare the `repair` of the condition."""
+    for subject in catalog.SUBJECTS:
+        for name, one in catalog.declared_in(subject).items():
+            if one.code not in drill.RETESTED:
+                problem = encoded(one.at("b", **subject.SAMPLES)) | {"severity": "outage"}
+                kept = drill.lasting_remedy(drill.outage(reply(problem)))
+                assert not re.search(f"^{network.MOVE_FIRST}|quorumdog (status|drill)", kept), name
+
+
+def test_the_repair_of_an_unreachable_vip_is_its_remedy_without_the_switchover() -> None:
+    problem = encoded(network.VIP_UNANSWERED.at("b", repair="check the cable"))
+    assert drill.lasting_remedy(drill.outage(reply(problem))) == "check the cable"
+
+
+def test_a_variant_with_another_remedy_does_not_inherit_the_repair() -> None:
+    assert network.VIP_UNREACHABLE.variant(remedy="wait").repair is None
+
+
+def test_a_lost_port_is_also_described_without_its_node() -> None:
+    lost = drill.describe_loss("b", drill.Endpoint("fd00::1", "80"), "is silent", None)
+    for found in (lost, drill.missing_udp_port("b", {53}, {"udp_ports": []})):
+        assert found["text"] == f"on b, {found['detail']}"
 
 
 def test_only_a_service_failure_since_the_move_counts() -> None:
