@@ -28,7 +28,7 @@ DECODING = (
 QUOTING = {
     "the guardian": "NOT_READY FIREWALL_FILE_UNSAFE VIP_CONFLICT VIP_ON_SUSPECTS TAKEOVER_BLOCKED",
     "a refusal": "HANDOVER_FAILED SWITCHOVER_CANCELLED SUCCESSOR_FAILED SWITCHOVER_FAILED",
-    "the inspection of the files": "KEY_FILE_UNUSABLE",
+    "an older guardian's inspection of the files": "KEY_FILE_UNUSABLE",
     "an agent": "NOT_REPLICATING NO_POSITION",
     "the state of a link": "PEER_LINK_DOWN",
 }

@@ -27,6 +27,7 @@ SAMPLES: Final = {
     "macs": ("02:00:00:00:00:01",),
     "mode": "gateway",
     "own_term": 7,
+    "path": "/etc/nftables.conf",
     "peer": "a",
     "peer_mode": "off",
     "peers": ("a", "c"),
@@ -76,6 +77,14 @@ EXTERNAL_CONTESTED: Final = external.EXTERNAL_CONTESTED.variant(
 # --- files
 
 CONFIG_FILE_INVALID: Final = configuration.CONFIG_FILE_INVALID.variant(cause="{detail}", remedy="")
+FIREWALL_HAS_GATE: Final = configuration.FIREWALL_FILE_UNSAFE.variant(
+    cause="{path} contains quorumdog's tables, so the firewall may not load at the next boot",
+    remedy="`quorumdog check` shows how to remove them",
+)
+KEY_FILE_REFUSED: Final = configuration.KEY_FILE_OUTDATED.variant(
+    cause="{detail}", remedy="{advice}"
+)
+# The node process quotes these two as it receives them, and adds their fields if it has them.
 FIREWALL_FILE_UNSAFE: Final = configuration.FIREWALL_FILE_UNSAFE.variant(
     cause="{message}", remedy=""
 )

@@ -81,8 +81,9 @@ class PlanFeed:
         self._socket.setblocking(False)
         self._number = number
         self.on_outcome: Callable[[dict[str, Any]], None] = lambda _: None
-        self.on_files: Callable[[FileFindings], None] = lambda _: None
-        self.on_firewall: Callable[[str], None] = lambda _: None
+        self.on_files: Callable[[FileFindings, object], None] = lambda *_: None
+        """Also gets the encoded `Occurrence` of each alarm; None from a guardian up to 0.5.0."""
+        self.on_firewall: Callable[[str, object], None] = lambda *_: None
         self.on_programs: Callable[[list[Any]], None] = lambda _: None
         self.on_master_error: Callable[[str], None] = lambda _: None
 
@@ -118,8 +119,9 @@ class PlanFeed:
             self.on_outcome(message["outcome"])
             return
         if "files" in message:
-            self.on_files(FileFindings(*message["files"][: len(FileFindings._fields)]))
-            self.on_firewall(message.get("firewall", ""))
+            rows = message.get("occurrences")
+            self.on_files(FileFindings(*message["files"][: len(FileFindings._fields)]), rows)
+            self.on_firewall(message.get("firewall", ""), rows)
             self.on_programs(message.get("programs", []))
             return
         if "master_error" in message:

@@ -17,6 +17,8 @@ from watchdog import authkey
 from watchdog.cli.common.configured import flags_of
 from watchdog.cli.setup import data_files
 from watchdog.cli.setup.preflight import ConfigReport, preflight, retired_key_problem
+from watchdog.conditions import alarm_texts
+from watchdog.conditions.model import Report
 from watchdog.config.errors import EXIT_UNREADABLE, ConfigDiagnostic, ConfigError
 from watchdog.config.load import LoadedConfig, validate
 from watchdog.config.local import files
@@ -55,13 +57,15 @@ def inspect_files(running: Mapping[str, Any]) -> dict[str, Any]:
             stamps |= member_stamps
     key_error, key_id = _key(options["cluster.authkey_file"], running["cluster_id"])
     firewall = inspect_firewall()
+    gate = next((alarm_texts.FIREWALL_HAS_GATE.report(path=x) for x in firewall.with_gate), None)
     return {
-        "findings": FileFindings(config_error, key_error, key_id),
+        "findings": FileFindings(config_error, key_error.text if key_error else "", key_id),
         "stamps": stamps,
         "depends_on_host": bool(loaded and config_error),
         # Not among the findings, because a running 0.3.0 guardian rejects a fourth one.
-        "firewall_alarm": firewall.alarm,
+        "firewall_alarm": gate.text if gate else "",
         "firewall_stamps": firewall.stamps,
+        "occurrences": [one.occurrence.encoded() for one in (key_error, gate) if one],
         **inspect_programs(running),
     }
 
@@ -103,19 +107,19 @@ def _host_errors(loaded: LoadedConfig, running: Mapping[str, Any]) -> list[Confi
     return [error for error in report.errors if error not in ignored]
 
 
-def _key(option: str, cluster_id: str) -> tuple[str, int]:
+def _key(option: str, cluster_id: str) -> tuple[Report | None, int]:
     """Validate the cluster's key file; `option` is the configured value of `authkey_file`.
 
-    Return an error message ("" if there is none) and the numeric ID of the key (0 if unknown).
+    Return the error, if any, and the numeric ID of the key (0 if unknown).
     """
     if option.startswith(files.CREDENTIAL) and os.environ.get(files.CREDENTIALS_ENV):
-        return "", 0  # systemd copied it at the start, and does not reveal the original
+        return None, 0  # systemd copied it at the start, and does not reveal the original
     file = files.key_file(option, os.environ)
     if problem := next(files.authkey_problems(option, os.environ), None):
         remedy = authkey.RESTORE if files.key_in(file) is None else f"run: {problem.hint}"
-        return f"{problem.what}; {remedy}", 0
+        return alarm_texts.KEY_FILE_REFUSED.report(detail=problem.what, advice=remedy), 0
     key = files.key_in(file)
-    return "", keyring.key_of(key, bytes.fromhex(cluster_id)).number if key else 0
+    return None, keyring.key_of(key, bytes.fromhex(cluster_id)).number if key else 0
 
 
 def main() -> None:

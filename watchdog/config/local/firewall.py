@@ -49,15 +49,6 @@ class FirewallFiles:
     It is taken before the path is read, so that no edit is missed.
     """
 
-    @property
-    def alarm(self) -> str:
-        if not self.with_gate:
-            return ""
-        return (
-            f"{self.with_gate[0]} contains quorumdog's tables, so the firewall may not load at the "
-            "next boot; `quorumdog check` shows how to remove them"
-        )
-
     def warnings(self) -> Iterator[ConfigDiagnostic]:
         for file in self.with_gate:
             yield ConfigDiagnostic(

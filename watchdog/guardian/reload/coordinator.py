@@ -108,6 +108,7 @@ class FileChecker:
         self._watcher = FileWatcher(dict(node.watched_files))
         self._findings = FileFindings()
         self._firewall_alarm = ""
+        self._occurrences: list[object] = []
         self._programs: list[object] = []
         self._version = 0
         """Counts the updates of `_findings`. If it changes while a check runs, the result of that
@@ -160,6 +161,7 @@ class FileChecker:
         others = report.get("firewall_stamps", {}) | report.get("program_stamps", {})
         self._watcher.known = report["stamps"] | others | report.get("directory_stamps", {})
         self._firewall_alarm = report.get("firewall_alarm", "")
+        self._occurrences = report.get("occurrences", [])
         self._programs = report.get("programs", [])
         may_clear = report["depends_on_host"] or self._programs
         self._expire_in(CHECK_RETRY_S if may_clear else RESULT_AGE_MAX_S)
@@ -175,6 +177,7 @@ class FileChecker:
             message = {
                 "files": self._findings,
                 "firewall": self._firewall_alarm,
+                "occurrences": self._occurrences,
                 "programs": self._programs,
             }
             plan_feed.send(self._feeds.ends[NODE], message)

@@ -20,6 +20,7 @@ from watchdog import authkey
 from watchdog.conditions import alarm_texts, daemon_warnings
 from watchdog.conditions.alarms import AlarmName
 from watchdog.conditions.model import Report
+from watchdog.conditions.occurrence import TEXT_ONLY, Occurrence, decode_all
 from watchdog.core import key_rotation
 from watchdog.core.events import AlarmReported, Event, HooksSeen, MessageReceived, Reconfigured
 from watchdog.core.key_rotation import Key, KeyRing
@@ -34,16 +35,28 @@ from watchdog.shell.monitors.hook_digests import HOOK, hooks_of
 from watchdog.timing import clock
 
 
-def key_alarm(findings: FileFindings, ring: KeyRing, configured: Key) -> Report | None:
+def key_alarm(
+    findings: FileFindings, ring: KeyRing, configured: Key, sent: Iterable[Occurrence] = ()
+) -> Report | None:
     """Return why the key file would break a restart, if so. `configured` is its key at startup."""
     if findings.key_error:
-        return alarm_texts.KEY_FILE_UNUSABLE.report(message=findings.key_error)
+        return _with_fields(alarm_texts.KEY_FILE_UNUSABLE.report(message=findings.key_error), sent)
     if findings.key_id in [key.number for key in key_rotation.superseded(ring, configured)]:
         return alarm_texts.KEY_RETIRED.report(advice=authkey.RESTORE)
     known = [key.number for key in (configured, *ring.accepted, *ring.retired)]
     if findings.key_id and findings.key_id not in known:
         return alarm_texts.KEY_UNKNOWN.report(advice=authkey.RESTORE)
     return None
+
+
+def firewall_alarm(text: str, sent: Iterable[Occurrence]) -> Report | None:
+    if not text:
+        return None
+    return _with_fields(alarm_texts.FIREWALL_FILE_UNSAFE.report(message=text), sent)
+
+
+def _with_fields(quoted: Report, sent: Iterable[Occurrence]) -> Report:
+    return quoted._replace(occurrence=next((x for x in sent if x.code == quoted.code), TEXT_ONLY))
 
 
 class RestartFileMonitor:
@@ -60,17 +73,17 @@ class RestartFileMonitor:
         self._feed.on_firewall = self._on_firewall
         self._keys.on_saved = self._on_key_saved
 
-    def _on_findings(self, findings: FileFindings) -> None:
+    def _on_findings(self, findings: FileFindings, rows: object) -> None:
         if findings.key_id:
             self._keys.file_has(findings.key_id)
-        key = key_alarm(findings, self._store.ring, self._store.configured)
+        key = key_alarm(findings, self._store.ring, self._store.configured, decode_all(rows))
         error = findings.config_error
         invalid = alarm_texts.CONFIG_FILE_INVALID.report(detail=error) if error else None
         self._inbox.put_local(AlarmReported.of(AlarmName.CONFIG_FILE_INVALID, invalid))
         self._inbox.put_local(AlarmReported.of(AlarmName.KEY_FILE_OUTDATED, key))
 
-    def _on_firewall(self, message: str) -> None:
-        alarm = alarm_texts.FIREWALL_FILE_UNSAFE.report(message=message) if message else None
+    def _on_firewall(self, text: str, rows: object) -> None:
+        alarm = firewall_alarm(text, decode_all(rows))
         self._inbox.put_local(AlarmReported.of(AlarmName.FIREWALL_FILE_UNSAFE, alarm))
 
     def _on_key_saved(self, number: int) -> None:

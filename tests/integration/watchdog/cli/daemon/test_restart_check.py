@@ -8,7 +8,11 @@ import pytest
 
 from tests.integration.watchdog.cli.daemon.test_reload_reader import started
 from tests.unit.watchdog.cli.runs import configured
+from watchdog.cli.daemon import restart_check
 from watchdog.cli.daemon.restart_check import inspect_files
+from watchdog.conditions import catalog, occurrence
+from watchdog.config.local.firewall import FirewallFiles
+from watchdog.status import findings as status_findings
 from watchdog.system.file_checks import stamps_of
 from watchdog.wire.keyring import key_of
 
@@ -69,6 +73,35 @@ def test_a_bad_key_file_is_reported_apart_from_the_configuration(tmp_path, damag
     assert remedy in findings.key_error
     (tmp_path / "quorumdog.conf").write_text("[")
     assert inspect_files(running)["findings"].key_error == findings.key_error
+
+
+def shown(report):
+    (found,) = occurrence.decode_all(report["occurrences"])
+    problem = status_findings.problem("b", catalog.CONDITIONS[found.code], "ignored", found)
+    return str(problem.text), problem.remedy
+
+
+def test_the_error_of_a_key_file_is_reported_with_its_fields(tmp_path):
+    running, key = started(tmp_path), tmp_path / "authkey"
+    key.chmod(0o644)
+    report = inspect_files(running)
+    cause = f"the authkey {key} has mode 0644, which lets others read or replace it"
+    assert report["findings"].key_error == f"{cause}; run: chmod 600 {key}"
+    assert shown(report) == (
+        f"the key file of b would not survive a restart: {cause}",
+        f"on b, run: chmod 600 {key}",
+    )
+
+
+def test_the_name_of_a_firewall_file_is_not_reworded(tmp_path, monkeypatch):
+    monkeypatch.setattr(restart_check, "inspect_firewall", lambda: FirewallFiles(["/a here; see"]))
+    report = inspect_files(started(tmp_path))
+    cause = (
+        "/a here; see contains quorumdog's tables, so the firewall may not load at the next boot"
+    )
+    remedy = "`quorumdog check` shows how to remove them"
+    assert report["firewall_alarm"] == f"{cause}; {remedy}"
+    assert shown(report) == (f"on b, {cause}", remedy)
 
 
 def test_a_mistyped_address_of_this_node_is_an_error(tmp_path):

@@ -35,7 +35,7 @@ def test_saving_the_gate_changes_a_watched_path_and_is_found(others, saved, tmp_
     write(tmp_path, others)
     os.utime((tmp_path / saved).parent if "rules" in saved else tmp_path, (0, 0))
     before = inspect_firewall(str(tmp_path))
-    assert not before.alarm
+    assert not before.with_gate
     write(tmp_path, {saved: GATE})
     assert stamps_of(before.stamps) != before.stamps
     assert inspect_firewall(str(tmp_path)).with_gate == [str(tmp_path / saved)]
@@ -56,4 +56,4 @@ def test_a_boot_ruleset_without_quorumdogs_tables_raises_no_alarm(text, tmp_path
     write(tmp_path, {"nftables.conf": text, "backup": GATE, "hidden/.old": GATE})
     os.mkfifo(tmp_path / "fifo")
     (tmp_path / "loop").symlink_to("loop")
-    assert not inspect_firewall(str(tmp_path)).alarm
+    assert not inspect_firewall(str(tmp_path)).with_gate

@@ -1,13 +1,16 @@
 """Which changes of a file the guardian notices, and when."""
 
 import os
+import socket
 import time
+from contextlib import closing
 from types import SimpleNamespace
 
 import pytest
 
 from watchdog.guardian.reload import coordinator
 from watchdog.guardian.reload.coordinator import FileWatcher
+from watchdog.plan.feed import PlanFeed
 from watchdog.system.file_checks import stamps_of
 
 KERNEL_TICK_S = 0.02
@@ -57,3 +60,18 @@ def test_even_a_clean_result_expires(tmp_path, monkeypatch):
     checker.accept({"findings": (), "stamps": stamps, "depends_on_host": False})
     timers.pop()()
     assert [checker._watcher.poll(), checker._watcher.poll()] == [False, True]
+
+
+def test_the_fields_of_the_file_alarms_reach_the_node_process():
+    guardian_end, node_end = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+    readers, received, rows = [], [], [["code", "variant", {"path": "/x"}]]
+    loop = SimpleNamespace(call_in=lambda *_: None, add_reader=lambda _, x: readers.append(x))
+    node = SimpleNamespace(scheduling="normal", watched_files=())
+    feeds = SimpleNamespace(ends={coordinator.NODE: guardian_end})
+    with guardian_end, closing(PlanFeed(node_end.detach(), 1)) as feed:
+        feed.on_files = feed.on_firewall = lambda _, sent: received.append(sent)
+        feed.listen(loop, received.append)
+        report = {"findings": (), "stamps": {}, "depends_on_host": False, "occurrences": rows}
+        coordinator.FileChecker(node, loop, None, None, feeds).accept(report)
+        readers.pop()()
+    assert received == [rows, rows]

@@ -2,9 +2,11 @@
 
 import pytest
 
+from watchdog.conditions import alarm_texts
+from watchdog.conditions.occurrence import TEXT_ONLY
 from watchdog.core.key_rotation import KeyRing
 from watchdog.plan.feed import FileFindings
-from watchdog.shell.handlers.reload import key_alarm
+from watchdog.shell.handlers.reload import firewall_alarm, key_alarm
 from watchdog.wire import keyring
 
 CLUSTER = bytes(32)
@@ -35,3 +37,16 @@ def test_the_alarm_predicts_what_a_restart_does(ring):
 def test_an_unknown_key_is_no_alarm_but_an_unusable_file_is():
     assert key_alarm(FileFindings(), RINGS[0], FIRST) is None
     assert key_alarm(FileFindings(key_error="is gone"), RINGS[0], FIRST).cause == "is gone"
+
+
+def test_each_file_alarm_gets_its_own_fields_unless_the_guardian_is_too_old_to_forward_them():
+    key = alarm_texts.KEY_FILE_REFUSED.report(detail="is gone", advice="restore it")
+    firewall = alarm_texts.FIREWALL_HAS_GATE.report(path="/etc/nftables.conf")
+    for sent in ((key.occurrence, firewall.occurrence), ()):
+        alarms = (
+            key_alarm(FileFindings(key_error=key.text), RINGS[0], FIRST, sent),
+            firewall_alarm(firewall.text, sent),
+        )
+        assert [one.text for one in alarms] == [key.text, firewall.text]
+        assert tuple(one.occurrence for one in alarms) == (sent or (TEXT_ONLY, TEXT_ONLY))
+        assert firewall_alarm("", sent) is None
