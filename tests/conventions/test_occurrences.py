@@ -30,7 +30,6 @@ QUOTING = {
     "a refusal": "HANDOVER_FAILED SWITCHOVER_CANCELLED SUCCESSOR_FAILED SWITCHOVER_FAILED",
     "an older guardian's inspection of the files": "KEY_FILE_UNUSABLE",
     "an agent": "NOT_REPLICATING NO_POSITION",
-    "the state of a link": "PEER_LINK_DOWN",
 }
 """The alarms that travel as text, by the source of the sentence that they quote. Add no others."""
 ADVICE = re.compile(

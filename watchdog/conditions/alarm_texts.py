@@ -100,7 +100,7 @@ KEY_UNKNOWN: Final = configuration.KEY_FILE_OUTDATED.variant(
 
 # --- links
 
-PEER_LINK_DOWN: Final = cluster.PEER_LINK_DOWN.variant(cause="{message}", remedy="")
+PEER_LINK_DOWN: Final = cluster.PEER_LINK_DOWN.variant(cause="{detail}", remedy="")
 SECOND_LINK_SUSPENDED: Final = cluster.PEER_LINK_DOWN.variant(
     cause="the first link is down, and no node could take over through the second. To allow a "
     "failover, {this_node} does not use its second link until the first is back",

@@ -37,6 +37,11 @@ class Text:
     def __str__(self) -> str:
         return render(self._template, self._fields)
 
+    def naming(self, node: str) -> str:
+        """Return the text for readers on other nodes, with the name `node` for its pronouns."""
+        names = {pronoun: words.format(node=node) for pronoun, words in PRONOUNS.items()}
+        return render(self._template, {**self._fields, **names})
+
     def __repr__(self) -> str:
         return f"Text({str(self)!r})"
 

@@ -15,6 +15,7 @@ from collections import deque
 from collections.abc import Callable, Mapping
 from typing import Final, TypedDict
 
+from watchdog.conditions.text import Text
 from watchdog.core.messages import GONE_NO, Beacon, Message, Release
 from watchdog.plan.model import MemberPlan, Plan
 from watchdog.shell.transport.identity import Secret
@@ -32,7 +33,7 @@ LAG_MAX: Final = 1
 The probes are sent over both links at the same time, but do not arrive at the same time.
 """
 NOTHING_ARRIVES: Final = "nothing arrives from it"
-NOT_RECEIVED: Final = "it receives nothing from this node"
+NOT_RECEIVED: Final = Text("it receives nothing from {this_node}", {})
 
 
 class LinkHealth:
@@ -66,7 +67,7 @@ class LinkHealth:
         """Return whether probes are being acknowledged. Otherwise `problem` is outdated."""
         return self._answered_ns is not None and now_ns - self._answered_ns < self._reach_ns
 
-    def problem(self, link: int) -> str:
+    def problem(self, link: int) -> Text | str:
         """Return why `link` counts as faulty compared with the other link, or ""."""
         if max(self.received) - self.received[link] > LAG_MAX:
             return NOTHING_ARRIVES

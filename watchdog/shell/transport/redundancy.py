@@ -11,12 +11,13 @@ reported as unreachable instead, and an earlier fault of one of its links stays 
 """
 
 import asyncio
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping
 from typing import Final
 
 from watchdog.conditions import alarm_texts
 from watchdog.conditions.alarms import AlarmName
 from watchdog.conditions.model import Report
+from watchdog.conditions.text import Text
 from watchdog.core.events import AlarmReported
 from watchdog.plan.model import Plan
 from watchdog.shell.inbox import Inbox
@@ -36,19 +37,14 @@ NAMED_MAX: Final = 3
 class LinkAlarm:
     """Reports the links that have been faulty for `delay_ns`. Times are BOOTTIME in ns."""
 
-    def __init__(self, delay_ns: int) -> None:
+    def __init__(self, node: str, delay_ns: int) -> None:
+        self._node = node
         self._delay_ns = delay_ns
         self._since_ns: dict[tuple[str, str], int] = {}
-        self._faults: dict[tuple[str, str], str] = {}
+        self._faults: dict[tuple[str, str], Text | str] = {}
 
-    def update(self, links: Mapping[str, Sequence[LinkStatus]], now_ns: int) -> str:
-        """Take the current state of all links. Return the alarm's text, or "" for no alarm."""
-        down = {
-            (peer, link["address"]): link["problem"]
-            for peer, rows in links.items()
-            for link in rows
-            if not link["up"]
-        }
+    def update(self, down: Mapping[tuple[str, str], Text | str], now_ns: int) -> Report | None:
+        """Take the problem of each link that is down, by peer and address. Return the alarm."""
         self._since_ns = {
             key: self._since_ns.get(key, now_ns) for key, why in down.items() if why != NOT_HEARD
         }
@@ -57,12 +53,18 @@ class LinkAlarm:
             for key, since_ns in self._since_ns.items()
             if now_ns - since_ns >= self._delay_ns
         }
+        if not self._faults:
+            return None
+        named = self._report(lambda why: why.naming(self._node) if isinstance(why, Text) else why)
+        return self._report(str)._replace(occurrence=named.occurrence)
+
+    def _report(self, worded: Callable[[Text | str], str]) -> Report:
         texts = [
-            f"the link to {peer} at {address} is down: {why}"
+            f"the link to {peer} at {address} is down: {worded(why)}"
             for (peer, address), why in sorted(self._faults.items())
         ]
         more = [f"and {len(texts) - NAMED_MAX} more"] if len(texts) > NAMED_MAX else []
-        return "; ".join([*texts[:NAMED_MAX], *more])
+        return alarm_texts.PEER_LINK_DOWN.report(detail="; ".join([*texts[:NAMED_MAX], *more]))
 
 
 ALARM_DELAY_MIN_NS: Final = 2 * SECOND
@@ -104,9 +106,9 @@ class RedundantLinks:
         self._must_move: dict[str, asyncio.Event] = {}
         self._round = 0
         """The number of the latest link probes. It is part of their nonce, so it is never reset."""
-        self._listen_error = ""
+        self._listen_error: Text | str = ""
         self._tcp_errors: dict[str, dict[int, str]] = {}
-        self._alarm = LinkAlarm(max(ALARM_DELAY_MIN_NS, 2 * plan.timing.reach_ns))
+        self._alarm = LinkAlarm(plan.node.name, max(ALARM_DELAY_MIN_NS, 2 * plan.timing.reach_ns))
         self._raised: Report | None = None
         datagrams.on_probe = self._probe_arrived
 
@@ -153,15 +155,20 @@ class RedundantLinks:
         return bool(links) and not any(link.current for link in links)
 
     def _status(self, link: PeerLink, index: int) -> LinkStatus:
+        problem = str(self._diagnosis(link, index))
+        address, is_used = link.addresses[index], link.in_use == index
+        return LinkStatus(address=address, up=not problem, connected=is_used, problem=problem)
+
+    def _diagnosis(self, link: PeerLink, index: int) -> Text | str:
+        """Return why a link is down, preferably a cause on this machine; "" if it is up."""
         problem = self._problem(link, index)
         if problem and problem != NOT_HEARD:
             source = self._peers.route(link, index).source
             listen_error = self._listen_error if index == SECOND_LINK else ""
             problem = listen_error or self.local_problem(source) or problem
-        address, is_used = link.addresses[index], link.in_use == index
-        return LinkStatus(address=address, up=not problem, connected=is_used, problem=problem)
+        return problem
 
-    def _problem(self, link: PeerLink, index: int) -> str:
+    def _problem(self, link: PeerLink, index: int) -> Text | str:
         health = self._paths.to(link.name).health
         if health.is_answered(self._now_ns()):
             tcp_error = self._tcp_errors.get(link.name, {}).get(index, "")
@@ -173,8 +180,13 @@ class RedundantLinks:
         return "" if link.in_use == index else NO_PROBES
 
     def _update_alarm(self) -> None:
-        text = self._alarm.update(self.status(), self._now_ns())
-        alarm = alarm_texts.PEER_LINK_DOWN.report(message=text) if text else None
+        down = {
+            (link.name, link.addresses[index]): why
+            for link in self._links
+            for index in (FIRST_LINK, SECOND_LINK)
+            if (why := self._diagnosis(link, index))
+        }
+        alarm = self._alarm.update(down, self._now_ns())
         alarm = alarm_texts.SECOND_LINK_SUSPENDED.report() if self.is_suspended else alarm
         if alarm != self._raised:
             self._raised = alarm
@@ -192,7 +204,7 @@ class RedundantLinks:
                     self._listen_error = ""
                     await listener.run()
             except ListenError as error:
-                self._listen_error = str(error)
+                self._listen_error = error.text
             finally:
                 listener.close()
             await asyncio.sleep(RETRY_S)

@@ -19,6 +19,7 @@ from collections.abc import Callable, Collection, Sequence
 from typing import Final, NamedTuple
 
 from ipc.reserve import Reserve, next_connection
+from watchdog.conditions.text import Text
 from watchdog.shell.transport.connection import Connection, set_options
 from watchdog.shell.transport.refusals import RefusalCounter, RefusalKind
 
@@ -80,6 +81,10 @@ class HandshakeLimiter:
 class ListenError(Exception):
     """The peer port cannot be opened; the message gives the cause and the remedy."""
 
+    def __init__(self, text: Text) -> None:
+        super().__init__(text)
+        self.text = text
+
 
 def canonical(address: str) -> str:
     """Return the canonical form of a numeric IP address, for comparisons."""
@@ -114,11 +119,13 @@ def bound_socket(address: str, port: int, kind: socket.SocketKind) -> socket.soc
         sock.close()
         hint = ""
         if error.errno == errno.EADDRINUSE:
-            hint = "; another daemon runs here, or set [cluster] port to a free one on all nodes"
+            hint = "; another daemon runs {here}, or set [cluster] port to a free one on all nodes"
         elif error.errno == errno.EACCES:
             hint = "; ports below 1024 need root: set [cluster] port"
         reason = (error.strerror or str(error)).lower()
-        raise ListenError(f"cannot listen on {address} port {port}: {reason}{hint}") from error
+        fields = {"address": address, "port": str(port), "reason": reason}
+        text = Text("cannot listen on {address} port {port}: {reason}" + hint, fields)
+        raise ListenError(text) from error
     return sock
 
 
