@@ -239,6 +239,9 @@ class ManagerDetails:
     """Selects the wording of the reason that has `code`."""
     occurrence: str = ""
     """The code, variant and fields of the warning in `NodeHealth.reason`, as JSON."""
+    failure_cause: str = ""
+    """With `failure_remedy`: why a handover has failed, worded for readers on any node."""
+    failure_remedy: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -298,6 +298,8 @@ def _manager(body: Mapping[str, object]) -> ManagerDetails:
         code=_text(details, "code") or "",
         form=_text(details, "form") or "",
         occurrence=occurrence if isinstance(occurrence, str) else "",
+        failure_cause=_reason(details, "failure_cause"),
+        failure_remedy=_reason(details, "failure_remedy"),
         completed=_int(details, "completed", 0, EPOCH_MAX, default=0),
         record=None if find(details, "record") is None else _text(details, "record") or "",
         sync_ms=_int(details, "sync_ms", 0, VALID_MAX_MS, default=0),

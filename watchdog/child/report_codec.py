@@ -12,7 +12,7 @@ from watchdog.child.resource_api import HandoverProgress, ResourceReport
 from watchdog.status.reasons import Reason, ReasonCode
 
 HANDOVER_KEYS: Final = ("needed", "heir", "done", "successor", "failure")
-"""The JSON keys for the fields of `HandoverProgress`."""
+"""The JSON keys for the first fields of `HandoverProgress`. The others are in `manager`."""
 NUMBERS: Final = ResourceReport._fields[ResourceReport._fields.index("pulse") :]
 """The fields that travel in `ManagerDetails.numbers`, under their own names."""
 
@@ -25,11 +25,13 @@ def encode_report(report: ResourceReport) -> dict[str, object]:
         "veto": report.unsuitable,
         "note": report.payload,
         "consent": report.ready_epoch,
-        "preparation": dict(zip(HANDOVER_KEYS, report.handover, strict=True)),
+        "preparation": dict(zip(HANDOVER_KEYS, report.handover, strict=False)),
         "manager": {
             "code": report.ineligible_code,
             "form": report.ineligible_form,
             "occurrence": report.warning_occurrence,
+            "failure_cause": report.handover.cause,
+            "failure_remedy": report.handover.remedy,
             "completed": report.completed_epoch,
             "record": report.record,
             "sync_ms": report.sync_ms,
@@ -46,12 +48,13 @@ def decode_report(own: NodeHealth) -> ResourceReport:
     """The verdict is ignored, because the managers of all versions send "alive"."""
     details = own.manager
     numbers: dict[str, Any] = {name: value for name, value in details.numbers if name in NUMBERS}
+    progress = HandoverProgress(*(getattr(own.preparation, key) for key in HANDOVER_KEYS))
     return ResourceReport(
         ineligible=Reason(ReasonCode(details.code), own.elsewhere) if own.elsewhere else None,
         unsuitable=own.veto,
         ready_epoch=own.consent,
         completed_epoch=details.completed,
-        handover=HandoverProgress(*(getattr(own.preparation, key) for key in HANDOVER_KEYS)),
+        handover=progress._replace(cause=details.failure_cause, remedy=details.failure_remedy),
         payload=own.note,
         record=details.record,
         warning=own.reason,

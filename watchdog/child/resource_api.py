@@ -210,6 +210,9 @@ class HandoverProgress(NamedTuple):
     """The node that has everything it needs to take over; "" if any node may."""
     failure: str = ""
     """Why the handover with the number `done` failed; "" if it succeeded."""
+    cause: str = ""
+    """The keeper's `failure` without its remedy, and with the node's name. Only for display."""
+    remedy: str = ""
 
 
 class ResourceReport(NamedTuple):

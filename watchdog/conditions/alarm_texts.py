@@ -157,7 +157,8 @@ FILE_OUTDATED: Final = configuration.FILE_OUTDATED.variant(
 # --- moves
 
 HANDOVER_FAILED: Final = cluster.HANDOVER_FAILED.variant(
-    cause="{this_node} remains coordinator, but should hand over ({reason}): {message}", remedy=""
+    cause="{this_node} remains coordinator, but should hand over ({reason}): {detail}",
+    remedy="{advice}",
 )
 NO_SUCCESSOR: Final = cluster.HANDOVER_FAILED.variant(
     cause="{this_node} remains coordinator, but should hand over ({reason}): its keeper does not "
@@ -166,13 +167,14 @@ NO_SUCCESSOR: Final = cluster.HANDOVER_FAILED.variant(
     separator=". ",
 )
 SWITCHOVER_CANCELLED: Final = cluster.HANDOVER_FAILED.variant(
-    cause="the switchover was cancelled, and {local} remains coordinator: {message}", remedy=""
+    cause="the switchover was cancelled, and {local} remains coordinator: {detail}",
+    remedy="{advice}",
 )
 SUCCESSOR_FAILED: Final = cluster.HANDOVER_FAILED.variant(
-    cause="{this_node} remains coordinator: {peer} {message}", remedy=""
+    cause="{this_node} remains coordinator: {peer} {detail}", remedy=""
 )
 SWITCHOVER_FAILED: Final = cluster.SWITCHOVER_FAILED.variant(
-    cause="the planned switchover did not happen: {message}", remedy=""
+    cause="the planned switchover did not happen: {detail}", remedy=""
 )
 MOVES_REPEATED: Final = checks.VIP_FLAPPING.variant(
     cause="the coordinator has changed {count} times in quick succession (usual cause: {reason})",

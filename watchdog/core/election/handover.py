@@ -25,12 +25,13 @@ which a node became leader. The *resource managers* run PostgreSQL and the servi
 
 from collections import Counter
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, NamedTuple
 
 from watchdog.child.packets import STORE_EPOCH, VERIFY_PROVIDERS, CheckReady, ReadyChecked
 from watchdog.child.resource_api import KEEPER, RUNNER
 from watchdog.conditions import alarm_texts
 from watchdog.conditions.alarms import AlarmName
+from watchdog.conditions.occurrence import TEXT_ONLY
 from watchdog.core.context import NodeContext
 from watchdog.core.effects import CommandReply
 from watchdog.core.election.leadership import Leadership, LeadershipPhase
@@ -147,6 +148,19 @@ class PendingResignation:
     """The workloads have stopped, and the successor has all of this node's data."""
     stage: int = 0
     """The index in STOP_ORDER of the resource manager that was most recently asked to stop."""
+
+
+class _Failure(NamedTuple):
+    """Why the workloads have not stopped. The fields are those of `PreparationReported`."""
+
+    text: str
+    cause: str
+    remedy: str = ""
+
+    @classmethod
+    def plain(cls, text: str) -> "_Failure":
+        """Return a failure whose text needs no rewording for readers on other nodes."""
+        return cls(text, text)
 
 
 class HandoverPreparation:
@@ -294,9 +308,10 @@ class HandoverPreparation:
                 plan.successor = chosen  # only now, or the manager could not choose another one
                 return self._end(plan)
         is_lost = manager not in self._connected
-        if now.boot_ns >= plan.until_ns:
-            failure = failure or f"not done within {self._limit_ns // SECOND} s"
-        if not failure and not is_lost:
+        why = _Failure(failure, report.cause, report.remedy)
+        if now.boot_ns >= plan.until_ns and not failure:
+            why = _Failure.plain(f"not done within {self._limit_ns // SECOND} s")
+        if not why.text and not is_lost:
             return None
         if plan.must:
             plan.successor, plan.is_done = None, False
@@ -305,9 +320,9 @@ class HandoverPreparation:
         if is_lost:
             self._fail_without(manager, plan.reason, now)
         elif manager != self._ctx.settings.runner:
-            self._keeper_failed(plan, failure, now)
+            self._keeper_failed(plan, why, now)
         else:
-            self._fail(plan.reason, failure, now)
+            self._fail(plan.reason, _Failure.plain(why.text), now)
         return None
 
     def _has_stopped(self, manager: str, plan: PendingResignation) -> bool:
@@ -329,14 +344,14 @@ class HandoverPreparation:
     def _fail_without(self, manager: str, reason: Reason, now: Instant) -> None:
         """Report a lost manager. A failed node retries once its runner is back or skipped."""
         is_runner = manager in (RUNNER, self._ctx.settings.runner)
-        why = f"its {'service runner' if is_runner else 'keeper'} does not answer"
+        why = _Failure.plain(f"its {'service runner' if is_runner else 'keeper'} does not answer")
         is_planned = reason.code in (ReasonCode.DRAINED, ReasonCode.FAILBACK)
         if is_runner and self.is_urgent and not is_planned:
             self._raise_alarm(reason, why)
         else:
             self._fail(reason, why, now)
 
-    def _keeper_failed(self, plan: PendingResignation, why: str, now: Instant) -> None:
+    def _keeper_failed(self, plan: PendingResignation, why: _Failure, now: Instant) -> None:
         """The attempts with different successors share one back-off."""
         is_alternative = self._is_alternative(plan.reason, plan.successor)
         if is_alternative and self.is_backing_off(plan.reason, now):
@@ -346,7 +361,7 @@ class HandoverPreparation:
         if plan.successor is not None and plan.reason.code in HEALTH_CODES:
             self._refused.add(plan.successor)
 
-    def _fail(self, reason: Reason, why: str, now: Instant) -> None:
+    def _fail(self, reason: Reason, why: _Failure, now: Instant) -> None:
         self._refused.clear()
         self._failed |= {reason.code, ReasonCode.FAILBACK}
         self._paused_until_ns = now.boot_ns + self._pause_ns
@@ -354,11 +369,15 @@ class HandoverPreparation:
         self._pause_ns = min(2 * self._pause_ns, PAUSE_MAX_NS)
         self._raise_alarm(reason, why)
 
-    def _raise_alarm(self, reason: Reason, why: str) -> None:
+    def _raise_alarm(self, reason: Reason, why: _Failure) -> None:
         alarm = alarm_texts.HANDOVER_FAILED
         if reason.code is ReasonCode.SWITCHOVER:  # it is not retried
             alarm = alarm_texts.SWITCHOVER_CANCELLED
-        self._ctx.out.raise_alarm(alarm.report(local=self._ctx.me, reason=reason.text, message=why))
+        me = self._ctx.me
+        logged = alarm.report(local=me, reason=reason.text, detail=why.text, advice="")
+        shown = alarm.report(local=me, reason=reason.clause, detail=why.cause, advice=why.remedy)
+        occurrence = shown.occurrence if why.cause else TEXT_ONLY
+        self._ctx.out.raise_alarm(logged._replace(occurrence=occurrence))
         raised = self._ctx.out.alarms.get(AlarmName.HANDOVER_FAILED)
         self._health_alarm = raised if reason.code in HEALTH_CODES else None
 
@@ -610,7 +629,7 @@ class Handover:
         self._ctx.out.log("transfer_refused", to=offer.target, reason=failure, **detail)
         if offer.is_ordered:
             self._ctx.out.raise_alarm(
-                alarm_texts.SUCCESSOR_FAILED.report(peer=offer.target, message=failure)
+                alarm_texts.SUCCESSOR_FAILED.report(peer=offer.target, detail=failure)
             )
 
     def expire(self, now: Instant) -> None:

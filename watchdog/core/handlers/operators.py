@@ -398,7 +398,7 @@ class OperatorHandler:
             return
         if now.boot_ns >= until_ns and parts.preparation.plan is None:
             self._due = None
-            parts.out.raise_alarm(alarm_texts.SWITCHOVER_FAILED.report(message=self._last_error))
+            parts.out.raise_alarm(alarm_texts.SWITCHOVER_FAILED.report(detail=self._last_error))
         else:
             reason = Reason(
                 ReasonCode.SCHEDULED_SWITCHOVER, legacy.SCHEDULED_SWITCHOVER + attribution(work)

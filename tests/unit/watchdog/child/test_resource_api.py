@@ -23,7 +23,7 @@ REPORT = ResourceReport(
     "slow",
     7,
     6,
-    HandoverProgress(is_needed=True, done=3, successor="b"),
+    HandoverProgress(is_needed=True, done=3, successor="b", cause="hung", remedy="kill it"),
     "1 7 b",
     "1 7",
     "odd",
@@ -58,7 +58,13 @@ def test_a_report_reaches_the_core_and_never_calls_the_node_unhealthy():
         StandingReported(RUNNER, 0, "slow", "a standby", "postgresql", "server_is"),
         ResourceReported(REPORT, RUNNER),
         PreparationReported(
-            is_needed=True, done=3, successor="b", manager=RUNNER, is_killable=True
+            is_needed=True,
+            done=3,
+            successor="b",
+            manager=RUNNER,
+            is_killable=True,
+            cause="hung",
+            remedy="kill it",
         ),
     ]
 

@@ -18,6 +18,7 @@ from watchdog.child.packets import (
     ReadyChecked,
 )
 from watchdog.child.resource_api import KEEPER, RUNNER
+from watchdog.conditions import cluster
 from watchdog.conditions.alarms import AlarmName
 from watchdog.core.effects import CommandReply
 from watchdog.core.election.handover import FAILBACK, TransferOffer
@@ -26,7 +27,8 @@ from watchdog.core.events import PreparationReported
 from watchdog.core.messages import (
     Ready,
 )
-from watchdog.status.reasons import Reason, ReasonCode
+from watchdog.status import findings
+from watchdog.status.reasons import Reason, ReasonCode, ReasonForm
 from watchdog.timing.instant import SECOND
 
 SWITCHOVER = Reason.of(ReasonCode.SWITCHOVER)
@@ -117,8 +119,8 @@ def test_a_leader_waits_only_for_voters_that_can_store_a_vote(others, ms, is_com
 
 
 class Stopping:
-    def __init__(self, *managers):
-        self.parts = fit_parts()
+    def __init__(self, *managers, **changes):
+        self.parts = fit_parts(given=settings(**changes))
         self.rule = self.parts.preparation
         for manager in managers or [KEEPER]:
             self.report(manager)
@@ -191,6 +193,44 @@ def test_a_stopped_leader_waits_until_the_successor_itself_is_eligible(successor
     assert stop.finish(successor=successor) is None
     stop.finish(60_000, failure="disk full")
     assert "disk full" in stop.alarm
+
+
+def shown(parts):
+    name, out = AlarmName.HANDOVER_FAILED, parts.out
+    found = out.all_alarms.occurrences[name]
+    problem = findings.problem("a", cluster.HANDOVER_FAILED, out.alarms[name], found)
+    return str(problem.text), str(problem.remedy)
+
+
+def test_the_keepers_refusal_is_logged_as_it_is_and_shown_from_its_fields():
+    stop, reason = Stopping(), Reason(ReasonCode.ELSEWHERE, "not here: x", ReasonForm.ELSEWHERE)
+    stop.begin(reason=reason)
+    stop.finish(failure="hung: kill it", cause="a is hung", remedy="kill it")
+    start = "remains coordinator, but should hand over"
+    assert stop.alarm == f"this node {start} (not here: x): hung: kill it"
+    assert shown(stop.parts) == (f"a {start} (x): a is hung", "kill it")
+
+
+def test_the_refusal_of_an_older_keeper_keeps_its_remedy():
+    stop = Stopping()
+    stop.begin()
+    stop.finish(failure="this node is hung: run `x`")
+    text, remedy = shown(stop.parts)
+    assert (text.endswith("): a is hung"), remedy) == (True, "run `x`")
+
+
+def test_a_remedy_that_the_runner_quotes_in_parentheses_is_not_cut_off():
+    stop = Stopping(RUNNER, KEEPER, has_services=True, has_two_managers=True)
+    failure = "db on b is behind (error 1; see SHOW SLAVE STATUS)"
+    stop.begin()
+    stop.finish(manager=RUNNER, failure=failure)
+    assert shown(stop.parts)[0].endswith(failure)
+
+
+def test_the_words_of_a_successor_are_not_attributed_to_the_coordinator():
+    parts, refusal = offering(asker="a"), Ready(tenure("a"), ok=False, reason="no eth0 here")
+    parts.handover.ready_received("b", refusal, parts.leadership, READY)
+    assert shown(parts)[0] == "a remains coordinator: b is not ready: no eth0 here"
 
 
 def test_postgresql_stops_after_the_services_and_its_turn_is_not_taken_back():

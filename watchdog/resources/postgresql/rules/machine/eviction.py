@@ -67,14 +67,14 @@ def _is_lossless(view: KeeperInputs) -> bool:
     return view.policy.is_synchronous and disks.has_successor(view)
 
 
-def refusal(view: KeeperInputs) -> str:
-    """Return why a hung primary is not handed over, with the command that does replace it."""
+def refusal_remedy(view: KeeperInputs) -> str:
+    """Return how to replace a hung primary, which is not handed over."""
     remedy = f"{ACCEPT_LOSS} on a standby, which may lack commits"
     if view.cluster.paused:
         remedy = "`quorumdog resume` first"
     elif _is_lossless(view):
         remedy = "`quorumdog switchover --force` to kill it"
-    return f"PostgreSQL does not answer: run {remedy}"
+    return f"run {remedy}"
 
 
 # --- the node of the operator

@@ -14,9 +14,10 @@ nodes have `failover = "off"`, the server keeps running, because none of them wo
 """
 
 from dataclasses import replace
-from typing import Final
+from typing import Final, NamedTuple
 
 from watchdog.child.resource_api import HandoverProgress
+from watchdog.conditions.text import Text
 from watchdog.resources.postgresql.rules.actions import (
     Action,
     ReleaseServer,
@@ -36,7 +37,7 @@ from watchdog.resources.postgresql.rules.machine.phases import (
     ShuttingDown,
 )
 from watchdog.resources.postgresql.rules.machine.state import KeeperState
-from watchdog.resources.postgresql.rules.machine.view import Blocker, KeeperInputs
+from watchdog.resources.postgresql.rules.machine.view import KeeperInputs
 from watchdog.resources.postgresql.rules.payload import KeeperPayload, WalPosition
 from watchdog.resources.postgresql.rules.server import ServerRole
 from watchdog.resources.postgresql.rules.space import Space
@@ -49,6 +50,16 @@ FOLLOW_SYNCS: Final = 8
 that exceeds FOLLOW_MS."""
 RESUME_MS: Final = 30_000
 """How long the server may take to run again after a failed switchover."""
+
+
+class _Obstacle(NamedTuple):
+    cause: Text | str
+    remedy: str = ""
+
+    @property
+    def text(self) -> str:
+        return ": ".join(filter(None, (str(self.cause), self.remedy)))
+
 
 # --- the data of the phases
 
@@ -71,7 +82,7 @@ def with_event(state: KeeperState, event: events.Event) -> KeeperState:
         case events.ActionDone(ShutDown()):
             handover = handover._replace(since_ms=view.now_ms)
         case events.ActionFailed(ShutDown(), why):
-            result = HandoverProgress(done=handover.request, failure=why or "it failed")
+            result = _failed(view, handover, _Obstacle(why or "it failed"))
             handover = handover._replace(since_ms=view.now_ms, result=result)
     return state._replace(phase=replace(phase, handover=handover))
 
@@ -92,21 +103,23 @@ def _result(state: KeeperState, phase: HandingOver) -> HandoverProgress:
         if not known.failure and _is_refused_as_hung(state):
             is_late = view.has_lasted(phase.handover.since_ms, FOLLOW_MS)
             if is_late and not state.polls.is_evicted:
-                return done._replace(failure=eviction.refusal(view))
+                hung = _Obstacle("PostgreSQL does not answer", eviction.refusal_remedy(view))
+                return _failed(view, phase.handover, hung)
             return known
         if known.failure or not _is_late(state, phase):
             return known
         if not _can_shut_down(view):
-            return done._replace(failure=f"PostgreSQL does not answer: {view.poll.why}")
+            silent = _Obstacle(f"PostgreSQL does not answer: {view.poll.why}")
+            return _failed(view, phase.handover, silent)
         if view.cluster.must or successors:
             return known
-        return done._replace(failure=_failure(view, phase))
+        return _failed(view, phase.handover, *_obstacles(view, phase))
     if successors:
         return known if known.successor in successors else done._replace(successor=successors[0])
     if _must_proceed(state, phase):
         return done  # without a successor, so a failover follows
     if _is_late(state, phase):
-        return done._replace(failure=_failure(view, phase))
+        return _failed(view, phase.handover, *_obstacles(view, phase))
     return HandoverProgress()
 
 
@@ -163,19 +176,23 @@ def _successors(view: KeeperInputs, phase: HandingOver) -> list[str]:
     return sorted(complete, key=lambda name: rank_of(view.payloads[name].profile))
 
 
-def _blocker(view: KeeperInputs, phase: HandingOver, name: str) -> Blocker | None:
+def _blocker(view: KeeperInputs, phase: HandingOver, name: str) -> _Obstacle | None:
     """Return why standby `name` must not be the successor, even with all WAL."""
     drawbacks = Drawback(rank_of(view.payloads[name].profile))
     if Drawback.INELIGIBLE in drawbacks or view.payloads[name].is_keeper_down:
-        return Blocker(f"{name} cannot lead: see `quorumdog status`")
+        return _Obstacle(f"{name} cannot lead", "see `quorumdog status`")
     is_needed = _is_needed_after_failure(view, name)
     if Drawback.PAUSED in drawbacks and not (is_needed or isinstance(phase, AwaitingSuccessor)):
-        return Blocker(f"WAL replay is paused on {name}: see `quorumdog status`")
+        return _Obstacle(f"WAL replay is paused on {name}", "see `quorumdog status`")
     best = min(rank_of(payload.profile) for payload in _peers(view).values())
     if Drawback.DELAYED in drawbacks and best < Drawback.DELAYED.value and not is_needed:
-        return Blocker(f"{name} is a delayed standby: set its recovery_min_apply_delay to 0 first")
+        return _Obstacle(
+            f"{name} is a delayed standby", "set its recovery_min_apply_delay to 0 first"
+        )
     if view.payloads[name].awaits_list_proof and not isinstance(phase, AwaitingSuccessor):
-        return Blocker(f"{name} must finish a checkpoint before a promotion: try again after that")
+        return _Obstacle(
+            f"{name} must finish a checkpoint before a promotion", "try again after that"
+        )
     return None
 
 
@@ -186,18 +203,28 @@ def _is_needed_after_failure(view: KeeperInputs, name: str) -> bool:
     return view.cluster.has_failed and all(rank <= rank_of(one.profile) for one in rivals)
 
 
-def _failure(view: KeeperInputs, phase: HandingOver) -> str:
+def _obstacles(view: KeeperInputs, phase: HandingOver) -> list[_Obstacle]:
     wanted = view.cluster.successor
     if not wanted:
         blockers = filter(None, (_blocker(view, phase, name) for name in _peers(view)))
-        return "; ".join(["no standby has all WAL of this node", *(one.text for one in blockers)])
+        return [_Obstacle(Text("no standby has all WAL of {this_node}", {})), *blockers]
     payload = view.payloads.get(wanted)
-    if payload is None or payload.wal_position is None:
-        return f"{wanted} has no standby that follows this node"
-    if blocker := _blocker(view, phase, wanted):
-        return blocker.text
     verb = "received" if isinstance(phase, AwaitingSuccessor) else "replayed"
-    return f"the standby of {wanted} has not {verb} all WAL of this node"
+    fields = {"peer": wanted, "verb": verb}
+    if payload is None or payload.wal_position is None:
+        return [_Obstacle(Text("{peer} has no standby that follows {this_node}", fields))]
+    behind = Text("the standby of {peer} has not {verb} all WAL of {this_node}", fields)
+    return [_blocker(view, phase, wanted) or _Obstacle(behind)]
+
+
+def _failed(view: KeeperInputs, handover: Handover, *obstacles: _Obstacle) -> HandoverProgress:
+    causes = (x.naming(view.node) if isinstance(x, Text) else x for x, _ in obstacles)
+    return HandoverProgress(
+        done=handover.request,
+        failure="; ".join(one.text for one in obstacles),
+        cause="; ".join(causes),
+        remedy="; ".join(dict.fromkeys(one.remedy for one in obstacles if one.remedy)),
+    )
 
 
 # --- queries

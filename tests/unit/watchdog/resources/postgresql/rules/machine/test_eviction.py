@@ -61,6 +61,7 @@ def test_force_does_not_interrupt_a_clean_shutdown():
 def test_a_refused_switchover_names_a_takeover_that_works():
     a = polled(handing_over(phases.Comparing, b=FIT, eviction=FORCED), HUNG, every_ms=5000)
     assert "takeover --accept-loss" in handover.progress(a).failure
+    assert handover.progress(a).remedy.startswith("run `quorumdog takeover --accept-loss`")
     b = told(standby(), a=report.report_of(a).payload)
     b = step(b, commands.take_over(b).consent)
     assert not polled(told(a, b=report.report_of(b).payload), HUNG).view.is_primary

@@ -60,7 +60,7 @@ GIVEN_UP = NOW + handover.RESUME_MS
 STOP = ShutDown(EPOCH, 10_000)
 STOPPING = RunningAction(STOP, RECORD)
 PENDING, DONE = HandoverProgress(), HandoverProgress(done=REQUEST)
-FAILED = DONE._replace(failure="disk full")
+FAILED = DONE._replace(failure="disk full", cause="disk full")
 MANUAL = {"is_manual": True}
 
 
@@ -106,7 +106,7 @@ def test_a_new_request_does_not_inherit_the_last_failure():
     failure_without_a_text_is_no_success=(
         ActionFailed(STOP, ""),
         LATE,
-        DONE._replace(failure="it failed"),
+        DONE._replace(failure="it failed", cause="it failed"),
     ),
 )
 def test_the_end_of_an_action_advances_the_switchover(event, since_ms, expected):
@@ -400,3 +400,10 @@ def test_a_primary_that_hangs_before_its_shutdown_is_given_up(changes, is_excuse
     state = handing_over(ShuttingDown, server=HUNG, running=STOPPING, now_ms=NOW + HUNG_MS)
     state = vary(state._replace(hang=HangWatch(NOW, NOW)), **changes)
     assert handover.is_excused(state) == is_excused
+
+
+def test_a_failure_is_also_reported_with_the_nodes_name_and_with_its_remedies_apart():
+    found = result(comparing(now_ms=LATE, b=at(drawbacks=Drawback.PAUSED), c=at(1)))
+    paused, remedy = "WAL replay is paused on b", "see `quorumdog status`"
+    assert found.failure == f"no standby has all WAL of this node; {paused}: {remedy}"
+    assert (found.cause, found.remedy) == (f"no standby has all WAL of a; {paused}", remedy)
