@@ -28,7 +28,6 @@ DECODING = (
 QUOTING = {
     "the guardian": "NOT_READY FIREWALL_FILE_UNSAFE VIP_CONFLICT VIP_ON_SUSPECTS TAKEOVER_BLOCKED",
     "an older guardian's inspection of the files": "KEY_FILE_UNUSABLE",
-    "an agent": "NOT_REPLICATING NO_POSITION",
 }
 """The alarms that travel as text, by the source of the sentence that they quote. Add no others."""
 ADVICE = re.compile(

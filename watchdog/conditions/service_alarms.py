@@ -60,10 +60,12 @@ NOT_PROMOTED: Final = services.SERVICE_NOT_SERVING.variant(
     remedy="run `quorumdog service`",
 )
 NOT_REPLICATING: Final = services.SERVICE_REPLICATION.variant(
-    cause="{service} does not replicate {here}, which can block a failover: {message}", remedy=""
+    cause="{service} does not replicate {here}, which can block a failover: {detail}",
+    remedy="{advice}",
 )
 NO_POSITION: Final = services.SERVICE_REPLICATION.variant(
-    cause="{service} reports no position {here}, which can block a failover: {message}", remedy=""
+    cause="{service} reports no position {here}, which can block a failover: {detail}",
+    remedy="{advice}",
 )
 RECORD_NOT_STORED: Final = services.SERVICE_REPLICATION.variant(
     cause="no quorum has stored which replicas of {service} are complete, which can block a "

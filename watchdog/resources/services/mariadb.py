@@ -15,6 +15,7 @@ from watchdog.resources.services.rules import durability
 from watchdog.resources.services.rules.health import Health
 from watchdog.resources.services.rules.state import (
     FileExtent,
+    Obstacle,
     Position,
     ReplicationSample,
     missing,
@@ -24,7 +25,8 @@ from watchdog.system import bounded
 from watchdog.timing import clock
 
 DETACHED: Final = "it is not connected to the primary"
-NO_BINLOG: Final = "it has no binary log; set log_bin in its configuration"
+NO_BINLOG: Final = Obstacle("it has no binary log", "set log_bin in its configuration")
+SEE_STATUS: Final = "see SHOW SLAVE STATUS"
 LINK_HINTS: Final = {
     "1045": "check replication_user and its password",
     "1236": "see docs/mariadb.md#rebuild-a-replica",
@@ -128,6 +130,8 @@ class MariadbServer:
         """At the last sample, an error that may pass had ended its I/O thread."""
         self.log_directory: Path | None = None
         """That of the binary log, at the last call of `health`."""
+        self.obstacle = Obstacle()
+        """What held up the replication at the last sample."""
         self._params = plan.params
         self._session = MariadbSession(plan)
         self._obstacle: tuple[Health, str | None] | None = None
@@ -139,6 +143,8 @@ class MariadbServer:
     async def sample(self) -> ReplicationSample:
         status = await self.query(STATUS)
         sample = sample_of(status)
+        self.obstacle = _obstacle_of(status, sample)
+        sample = sample._replace(why=self.obstacle.text)
         is_replicating = sample.is_receiving and not (sample.is_detached or sample.is_stopped)
         self.source = status.get("Master_Host", "") if is_replicating else ""
         may_pass = status.get("Last_IO_Errno", "0") not in ("0", *LASTING_LINK_ERRORS)
@@ -344,28 +350,14 @@ def relay_options(status: Mapping[str, str]) -> str:
 
 def sample_of(status: Mapping[str, str]) -> ReplicationSample:
     """Convert the result of the `STATUS` query into MariaDB's replication position and state."""
-    is_replica = status.get("is_writable") == "0" and "Slave_SQL_Running" in status
+    is_replica = _is_replica(status)
     relayed = status.get("Gtid_IO_Pos", "") if is_replica else ""
     received = position_of(f"{status.get('written')},{relayed}")
     applied = position_of(status.get("applied", ""))
     if not is_replica:
         is_detached = status.get("is_writable") == "0"
-        cause = NO_BINLOG if status.get("has_binlog") == "0" else DETACHED
-        why = cause if is_detached else ""
-        return ReplicationSample(received, applied, is_known=True, why=why, is_detached=is_detached)
+        return ReplicationSample(received, applied, is_known=True, is_detached=is_detached)
     io, sql = status.get("Slave_IO_Running"), status["Slave_SQL_Running"]
-    why = status.get("obstacle", "")
-    if sql == "No":  # the text of an error would show the data of a row
-        code = status.get("Last_SQL_Errno", "0")
-        why = (
-            "its SQL thread is stopped"
-            if code == "0"
-            else f"its SQL thread fails with error {code}; see SHOW SLAVE STATUS"
-        )
-    elif io != "Yes" and not missing(received, applied):
-        code = status.get("Last_IO_Errno", "0")
-        hint = LINK_HINTS.get(code, "see SHOW SLAVE STATUS")
-        why = DETACHED if code == "0" else f"{DETACHED}: error {code}; {hint}"
     read = status.get("Master_Log_File"), status.get("Read_Master_Log_Pos")
     executed = status.get("Relay_Master_Log_File"), status.get("Exec_Master_Log_Pos")
     is_idle = sql == "Yes" and status.get("busy") == "0"  # the rest is a partial transaction
@@ -376,7 +368,6 @@ def sample_of(status: Mapping[str, str]) -> ReplicationSample:
         received,
         applied,
         is_known=True,
-        why=why,
         is_receiving=io != "No",
         has_relay_log=has_relay_log,
         is_stopped=sql == "No",
@@ -385,6 +376,25 @@ def sample_of(status: Mapping[str, str]) -> ReplicationSample:
         skipped_id=skipped_id,
         own_logged=written_by(skipped_id, position_of(status.get("logged", ""))),
     )
+
+
+def _is_replica(status: Mapping[str, str]) -> bool:
+    return status.get("is_writable") == "0" and "Slave_SQL_Running" in status
+
+
+def _obstacle_of(status: Mapping[str, str], sample: ReplicationSample) -> Obstacle:
+    if not _is_replica(status):
+        obstacle = NO_BINLOG if status.get("has_binlog") == "0" else Obstacle(DETACHED)
+        return obstacle if sample.is_detached else Obstacle()
+    if sample.is_stopped:  # the text of an error would show the data of a row
+        if (code := status.get("Last_SQL_Errno", "0")) == "0":
+            return Obstacle("its SQL thread is stopped")
+        return Obstacle(f"its SQL thread fails with error {code}", SEE_STATUS)
+    if sample.is_detached and not missing(sample.received, sample.applied):
+        if (code := status.get("Last_IO_Errno", "0")) == "0":
+            return Obstacle(DETACHED)
+        return Obstacle(f"{DETACHED}: error {code}", LINK_HINTS.get(code, SEE_STATUS))
+    return Obstacle(status.get("obstacle", ""))
 
 
 def position_of(gtids: str) -> Position:

@@ -117,7 +117,7 @@ class MariadbDriver:
         """End replication once the relay log is applied or, if `may_discard`, cannot be."""
         server = self._server
         if (await server.query(ROLE))["has_binlog"] != "1":
-            raise OSError(NO_BINLOG)
+            raise OSError(NO_BINLOG.text)
         while (sample := await server.sample()).has_relay_log:
             if may_discard and sample.is_stopped:
                 break

@@ -16,6 +16,7 @@ from watchdog.resources.services.redis_connection import READ_SIZE, RedisConnect
 from watchdog.resources.services.rules import durability
 from watchdog.resources.services.rules.health import Health, NotServingError
 from watchdog.resources.services.rules.state import (
+    Obstacle,
     Position,
     ReplicationSample,
 )
@@ -57,6 +58,8 @@ class RedisServer:
     def __init__(self, plan: ServicePlan) -> None:
         self.acknowledged: dict[str, Position] = {}
         """The position that each replica had acknowledged at the last sample, by address."""
+        self.obstacle = Obstacle()
+        """Why the replication link was down at the last sample."""
         self.origin = Origin()
         """As of the last sample."""
         self._params = plan.params
@@ -146,7 +149,8 @@ class RedisServer:
         self.acknowledged = {ip: {key: int(count)} for ip, count in REPLICA.findall(info)}
         position = {key: int(offset[1])}
         is_down = "\nmaster_link_status:down\r" in info
-        why = _why_down(info) if is_down else ""
+        self.obstacle = _why_down(info) if is_down else Obstacle()
+        why = self.obstacle.text
         received, read = position, READ_OFFSET.search(info)
         # Unless the link is blocked, the excess is a partial command, which may never be completed.
         has_excess = read and int(read[1]) > int(offset[1])
@@ -348,11 +352,11 @@ def is_writable_replica(fields: dict[str, str]) -> bool:
     return fields.get("slave_read_only") == "0"
 
 
-def _why_down(info: str) -> str:
+def _why_down(info: str) -> Obstacle:
     """Redis reports a refused login only in its log. INFO shows it like an unreachable primary."""
     is_expected = f"\nmaster_port:{NO_SOURCE[1]}\r" in info or "\nmaster_sync_in_progress:1" in info
-    hint = "; if the primary runs, check `masterauth`, `bind` and the firewall"
-    return "its replication link is down" + ("" if is_expected else hint)
+    hint = "if the primary runs, check `masterauth`, `bind` and the firewall"
+    return Obstacle("its replication link is down", "" if is_expected else hint)
 
 
 def _check_serving(reply: str) -> None:

@@ -41,6 +41,7 @@ from watchdog.resources.services.rules.state import (
     AgentJob,
     FileExtent,
     LagMeter,
+    Obstacle,
     Position,
     ReplicationSample,
     ServerReading,
@@ -67,7 +68,9 @@ LAST_SAMPLE_S: Final = 1
 HUNG_STOP_MS: Final = 5_000
 HELD_UP_S: Final = 30
 """A lock or MASTER_DELAY that has held up a replica for this long would also hold up a failover."""
-ERRANT: Final = "it has written transactions that the primary lacks; save them, and rebuild it"
+ERRANT: Final = Obstacle(
+    "it has written transactions that the primary lacks", "save them, and rebuild it"
+)
 TAMPERED: Final = "someone else has changed its role or source, so it must copy a primary again"
 CHECKSUM_RETRY_S: Final = 30
 
@@ -471,7 +474,8 @@ class ReplicationWatch:
             if sample.is_known:
                 sample = self._with_divergence(source, sample)
                 flushed = self.health.flushed(sample.received)
-            sample = sample._replace(why=sample.why or self._missing_data(sample))
+            missing = Obstacle() if sample.why else self._missing_data(sample)
+            sample = sample._replace(why=sample.why or missing.text)
             why = sample.why and cut(outcomes.clean(sample.why), WHY_SIZE_MAX)
             sample = sample._replace(is_final=is_final, why=why, checksum=self._checksum)
             if sample != self._service.replication or self._was_urgent:
@@ -483,7 +487,8 @@ class ReplicationWatch:
             broken_ms = (self._service.reading.broken_ms or now) if is_broken else None
             is_blocked = blocks and sample.is_known
             reading = ServerReading(sample, now, broken_ms, is_blocked, server.acknowledged)
-            reading = reading._replace(is_tampered=self._check_origin(sample))
+            obstacle = next((x for x in (server.obstacle, ERRANT, missing) if x.text == why), None)
+            reading = reading._replace(is_tampered=self._check_origin(sample), obstacle=obstacle)
             self._apply(reading._replace(flushed=flushed, script_ms=script_ms))
 
     def _check_origin(self, sample: ReplicationSample) -> bool:
@@ -497,7 +502,7 @@ class ReplicationWatch:
             found |= tampering.has_errant_writes(choice, self._server.own_writes)
         if not (found and self._rank.generation) or self._rank.is_forced:
             return False
-        why = TAMPERED if service.plan.is_redis else ERRANT
+        why = TAMPERED if service.plan.is_redis else ERRANT.text
         self._log.warning("service_not_following", service=self._name, why=why)
         self._wake()
         return True
@@ -516,21 +521,27 @@ class ReplicationWatch:
         if not is_ahead or choice.promoted == self._planner.me:
             return own
         # This replaces the resulting error, which would invite a rebuild without saving them.
-        return own._replace(is_diverged=own.is_diverged or own.is_receiving, why=ERRANT)
+        return own._replace(is_diverged=own.is_diverged or own.is_receiving, why=ERRANT.text)
 
-    def _missing_data(self, own: ReplicationSample) -> str:
+    def _missing_data(self, own: ReplicationSample) -> Obstacle:
         """Explain why a new MariaDB replica stays incomplete although it has no lag."""
         if self._service.has_foreign_data:
-            return "its rows may differ from the primary's; rebuild it in an empty data directory"
+            return Obstacle(
+                "its rows may differ from the primary's", "rebuild it in an empty data directory"
+            )
         choice = self._choice
         if not (choice and choice.promoted) or choice.rank.generation or own.lag:
-            return ""
+            return Obstacle()
         source = choice.instances[choice.promoted].sample
         if source and own.skips_part_of(source):
-            return "it skips the transactions that it once wrote; rebuild it with a new server_id"
+            return Obstacle(
+                "it skips the transactions that it once wrote", "rebuild it with a new server_id"
+            )
         if source is None or own.tables >= source.tables:
-            return ""
-        return f"it has {own.tables} of {source.tables} tables; restore a backup of the primary"
+            return Obstacle()
+        return Obstacle(
+            f"it has {own.tables} of {source.tables} tables", "restore a backup of the primary"
+        )
 
     async def _act(self, action: Callable[[], Awaitable[None]] | None, *, blocks: bool) -> None:
         was_blocked, self._may_be_blocked = self._may_be_blocked, blocks

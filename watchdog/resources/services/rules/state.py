@@ -30,6 +30,17 @@ DIVERGED: Final = "its data has another history than that of the primary"
 MARKS_MAX: Final = 256
 
 
+class Obstacle(NamedTuple):
+    """What holds up a server's replication."""
+
+    cause: str = ""
+    remedy: str = ""
+
+    @property
+    def text(self) -> str:
+        return "; ".join(filter(None, self))
+
+
 class ReplicationSample(NamedTuple):
     """What a server has reported about its replication. Peers receive it as a list."""
 
@@ -271,6 +282,8 @@ class ServerReading(NamedTuple):
     """One script has kept Redis from serving, at least from this time until `sampled_ms`."""
     is_tampered: bool = False
     """See `tampering`. It stays set until the instance has lost its rank."""
+    obstacle: Obstacle | None = None
+    """The parts of the sample's `why`, if they are known. They are not sent to the peers."""
 
     @property
     def sent(self) -> ReplicationSample:

@@ -196,7 +196,8 @@ def _alarms_of_service(planner: ServicePlanner, service: ServiceState) -> Iterat
     is_known, broken_ms = service.replication.is_known, service.reading.broken_ms
     if broken_ms is not None and planner.now - broken_ms >= (STOPPED_MS if is_known else BROKEN_MS):
         broken = service_alarms.NOT_REPLICATING if is_known else service_alarms.NO_POSITION
-        yield broken.report(service=name, message=service.replication.why)
+        cause, remedy = service.reading.obstacle or (service.replication.why, "")
+        yield broken.report(service=name, detail=cause, advice=remedy)
     phase = kept.phase if (kept := planner.promotion.recorders.get(name)) else None
     if isinstance(phase, Serving) and planner.now - phase.confirmed_ms >= BROKEN_MS:
         yield service_alarms.RECORD_NOT_STORED.report(service=name)

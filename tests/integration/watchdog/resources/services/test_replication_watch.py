@@ -297,3 +297,36 @@ def test_a_client_that_fails_is_reaped_before_its_error_is_reported(tmp_path):
             os.kill(int(str(pid.value)), 0)
 
     asyncio.run(story())
+
+
+@pytest.mark.parametrize(
+    ("change", "cause", "remedy"),
+    [
+        ({"Slave_SQL_Running": "No"}, "its SQL thread is stopped", ""),
+        (
+            {"Slave_SQL_Running": "No", "Last_SQL_Errno": "1062"},
+            "its SQL thread fails with error 1062",
+            "see SHOW SLAVE STATUS",
+        ),
+        (
+            {"Slave_IO_Running": "No", "Last_IO_Errno": "1045"},
+            "it is not connected to the primary: error 1045",
+            "check replication_user and its password",
+        ),
+    ],
+)
+def test_a_replication_error_is_read_with_its_remedy_apart(monkeypatch, change, cause, remedy):
+    row = {"is_writable": "0", "count": "1", "Slave_IO_Running": "Yes", "Slave_SQL_Running": "Yes"}
+    monkeypatch.setattr(MariadbServer, "_query", lambda *_: asyncio.sleep(0, row | change))
+    service = ServiceState(MARIADB, phase=phases.Running("beta"))
+    planner = ServicePlanner("alpha", "::1", [service], ServicesPayload(), has_fence=False)
+
+    async def story():
+        log = LogWriter("alpha", "runner")
+        await ReplicationWatch(service, planner, log, lambda: None, "alpha").poll()
+        log.close()
+
+    asyncio.run(story())
+    reading = planner.services["db"].reading
+    assert reading.obstacle == (cause, remedy)
+    assert reading.sample.why == (f"{cause}; {remedy}" if remedy else cause)

@@ -6,14 +6,17 @@ import pytest
 
 from tests.unit.watchdog.resources.services.rules.cluster import NAMES, Cluster, service
 from watchdog.child.resource_api import ElectionView
+from watchdog.conditions.services import SERVICE_REPLICATION
 from watchdog.plan.services import CATCH_UP_AT_STOP_MS, CATCH_UP_MS
 from watchdog.resources.services.rules import summary
 from watchdog.resources.services.rules.candidates import SETTLE_MS
 from watchdog.resources.services.rules.catch_up import OVERDUE_BLOCK_MS
 from watchdog.resources.services.rules.state import (
+    Obstacle,
     ReplicationSample,
     ServerReading,
 )
+from watchdog.status import findings
 
 DB = service("db", kind="ocf", target="/mariadb", where="promoted", notify_timeout_ms=90_000)
 APP = service("app", after=("db",))
@@ -123,6 +126,26 @@ def test_replication_that_stays_broken_raises_an_alarm(cluster):
     assert not summary.alarms_of(cluster.nodes["b"])
     cluster.settle(summary.BROKEN_MS)
     assert "SERVICE_REPLICATION" in summary.alarms_of(cluster.nodes["b"])
+
+
+@pytest.mark.parametrize(
+    ("obstacle", "cause", "remedy"),
+    [
+        (Obstacle("not here", "see x"), "not here", "see x"),
+        (None, "not here; see x", "repair the replication on b"),
+    ],
+)
+def test_the_alarm_about_replication_is_shown_from_its_fields(cluster, obstacle, cause, remedy):
+    sample, broken_ms = (
+        ReplicationSample(why="not here; see x"),
+        cluster.nodes["b"].now - summary.BROKEN_MS,
+    )
+    cluster.nodes["b"].apply("db", ServerReading(sample, broken_ms=broken_ms, obstacle=obstacle))
+    alarm = summary.alarms_of(cluster.nodes["b"])["SERVICE_REPLICATION"]
+    assert alarm.text.endswith("here, which can block a failover: not here; see x")
+    shown = findings.problem("b", SERVICE_REPLICATION, "ignored", alarm.occurrence)
+    assert str(shown.text) == f"db reports no position on b, which can block a failover: {cause}"
+    assert str(shown.remedy) == remedy
 
 
 def test_the_last_writes_of_a_dependent_service_are_awaited(cluster):
