@@ -111,7 +111,7 @@ def test_an_unknown_position_refuses_the_handover(cluster, node):
 def test_a_drain_or_stop_chooses_the_replica_that_has_everything(cluster, to, must):
     cluster.reach("ac", 12)
     assert cluster.leave(to, must=must) == ["a stop app", "a demote db"]
-    assert cluster.report[2:] == (1, "c", "")
+    assert cluster.report[2:5] == (1, "c", "")
 
 
 @pytest.mark.parametrize("to", ["", "c"])
@@ -153,7 +153,7 @@ def test_the_last_writes_of_a_dependent_service_are_awaited(cluster):
     assert cluster.is_blocked
     cluster.reach("b", 11)
     assert cluster.settle() == ["a demote db"]
-    assert cluster.report[2:] == (1, "b", "")
+    assert cluster.report[2:5] == (1, "b", "")
 
 
 def test_the_primary_resumes_if_the_target_dies_while_the_writes_are_blocked(cluster):
@@ -205,7 +205,7 @@ def test_a_stop_serves_for_a_bounded_time_and_reports_the_loss(cluster):
     assert cluster.leave(must=True) + cluster.settle(CATCH_UP_MS) == []
     assert cluster.settle(CATCH_UP_AT_STOP_MS) == ["a stop app"]
     assert cluster.settle(OVERDUE_BLOCK_MS) == ["a demote db"]
-    assert cluster.report[2:] == (1, "", "")
+    assert cluster.report[2:5] == (1, "", "")
     ((_, why),) = cluster.nodes["a"].catch_up.warnings
     assert "3 transactions behind" in why
     assert cluster.nodes["b"].promotion.choices["db"].source_position == {"0-1": 13}
