@@ -23,10 +23,7 @@ RELAYS = {
 DECODING = ("watchdog/status/findings.py",)
 QUOTING = {
     "the guardian": "NOT_READY FIREWALL_FILE_UNSAFE",
-    "a refusal": "HANDOVER_FAILED SWITCHOVER_CANCELLED SUCCESSOR_FAILED SWITCHOVER_FAILED",
-    "the inspection of the files": "KEY_FILE_UNUSABLE",
-    "an agent": "NOT_REPLICATING NO_POSITION",
-    "the state of a link": "PEER_LINK_DOWN",
+    "an older guardian's inspection of the files": "KEY_FILE_UNUSABLE",
 }
 """The alarms that travel as text, by the source of the sentence that they quote. Add no others."""
 ADVICE = re.compile(

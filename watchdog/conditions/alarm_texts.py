@@ -27,6 +27,7 @@ SAMPLES: Final = {
     "macs": ("02:00:00:00:00:01",),
     "mode": "gateway",
     "own_term": 7,
+    "path": "/etc/nftables.conf",
     "peer": "a",
     "peer_mode": "off",
     "peers": ("a", "c"),
@@ -76,6 +77,14 @@ EXTERNAL_CONTESTED: Final = external.EXTERNAL_CONTESTED.variant(
 # --- files
 
 CONFIG_FILE_INVALID: Final = configuration.CONFIG_FILE_INVALID.variant(cause="{detail}", remedy="")
+FIREWALL_HAS_GATE: Final = configuration.FIREWALL_FILE_UNSAFE.variant(
+    cause="{path} contains quorumdog's tables, so the firewall may not load at the next boot",
+    remedy="`quorumdog check` shows how to remove them",
+)
+KEY_FILE_REFUSED: Final = configuration.KEY_FILE_OUTDATED.variant(
+    cause="{detail}", remedy="{advice}"
+)
+# The node process quotes these two as it receives them, and adds their fields if it has them.
 FIREWALL_FILE_UNSAFE: Final = configuration.FIREWALL_FILE_UNSAFE.variant(
     cause="{message}", remedy=""
 )
@@ -91,7 +100,7 @@ KEY_UNKNOWN: Final = configuration.KEY_FILE_OUTDATED.variant(
 
 # --- links
 
-PEER_LINK_DOWN: Final = cluster.PEER_LINK_DOWN.variant(cause="{message}", remedy="")
+PEER_LINK_DOWN: Final = cluster.PEER_LINK_DOWN.variant(cause="{detail}", remedy="")
 SECOND_LINK_SUSPENDED: Final = cluster.PEER_LINK_DOWN.variant(
     cause="the first link is down, and no node could take over through the second. To allow a "
     "failover, {this_node} does not use its second link until the first is back",
@@ -148,7 +157,8 @@ FILE_OUTDATED: Final = configuration.FILE_OUTDATED.variant(
 # --- moves
 
 HANDOVER_FAILED: Final = cluster.HANDOVER_FAILED.variant(
-    cause="{this_node} remains coordinator, but should hand over ({reason}): {message}", remedy=""
+    cause="{this_node} remains coordinator, but should hand over ({reason}): {detail}",
+    remedy="{advice}",
 )
 NO_SUCCESSOR: Final = cluster.HANDOVER_FAILED.variant(
     cause="{this_node} remains coordinator, but should hand over ({reason}): its keeper does not "
@@ -157,13 +167,14 @@ NO_SUCCESSOR: Final = cluster.HANDOVER_FAILED.variant(
     separator=". ",
 )
 SWITCHOVER_CANCELLED: Final = cluster.HANDOVER_FAILED.variant(
-    cause="the switchover was cancelled, and {local} remains coordinator: {message}", remedy=""
+    cause="the switchover was cancelled, and {local} remains coordinator: {detail}",
+    remedy="{advice}",
 )
 SUCCESSOR_FAILED: Final = cluster.HANDOVER_FAILED.variant(
-    cause="{this_node} remains coordinator: {peer} {message}", remedy=""
+    cause="{this_node} remains coordinator: {peer} {detail}", remedy=""
 )
 SWITCHOVER_FAILED: Final = cluster.SWITCHOVER_FAILED.variant(
-    cause="the planned switchover did not happen: {message}", remedy=""
+    cause="the planned switchover did not happen: {detail}", remedy=""
 )
 MOVES_REPEATED: Final = checks.VIP_FLAPPING.variant(
     cause="the coordinator has changed {count} times in quick succession (usual cause: {reason})",

@@ -6,14 +6,17 @@ import pytest
 
 from tests.unit.watchdog.resources.services.rules.cluster import NAMES, Cluster, service
 from watchdog.child.resource_api import ElectionView
+from watchdog.conditions.services import SERVICE_REPLICATION
 from watchdog.plan.services import CATCH_UP_AT_STOP_MS, CATCH_UP_MS
 from watchdog.resources.services.rules import summary
 from watchdog.resources.services.rules.candidates import SETTLE_MS
 from watchdog.resources.services.rules.catch_up import OVERDUE_BLOCK_MS
 from watchdog.resources.services.rules.state import (
+    Obstacle,
     ReplicationSample,
     ServerReading,
 )
+from watchdog.status import findings
 
 DB = service("db", kind="ocf", target="/mariadb", where="promoted", notify_timeout_ms=90_000)
 APP = service("app", after=("db",))
@@ -108,7 +111,7 @@ def test_an_unknown_position_refuses_the_handover(cluster, node):
 def test_a_drain_or_stop_chooses_the_replica_that_has_everything(cluster, to, must):
     cluster.reach("ac", 12)
     assert cluster.leave(to, must=must) == ["a stop app", "a demote db"]
-    assert cluster.report[2:] == (1, "c", "")
+    assert cluster.report[2:5] == (1, "c", "")
 
 
 @pytest.mark.parametrize("to", ["", "c"])
@@ -125,12 +128,32 @@ def test_replication_that_stays_broken_raises_an_alarm(cluster):
     assert "SERVICE_REPLICATION" in summary.alarms_of(cluster.nodes["b"])
 
 
+@pytest.mark.parametrize(
+    ("obstacle", "cause", "remedy"),
+    [
+        (Obstacle("not here", "see x"), "not here", "see x"),
+        (None, "not here; see x", "repair the replication on b"),
+    ],
+)
+def test_the_alarm_about_replication_is_shown_from_its_fields(cluster, obstacle, cause, remedy):
+    sample, broken_ms = (
+        ReplicationSample(why="not here; see x"),
+        cluster.nodes["b"].now - summary.BROKEN_MS,
+    )
+    cluster.nodes["b"].apply("db", ServerReading(sample, broken_ms=broken_ms, obstacle=obstacle))
+    alarm = summary.alarms_of(cluster.nodes["b"])["SERVICE_REPLICATION"]
+    assert alarm.text.endswith("here, which can block a failover: not here; see x")
+    shown = findings.problem("b", SERVICE_REPLICATION, "ignored", alarm.occurrence)
+    assert str(shown.text) == f"db reports no position on b, which can block a failover: {cause}"
+    assert str(shown.remedy) == remedy
+
+
 def test_the_last_writes_of_a_dependent_service_are_awaited(cluster):
     assert cluster.leave_with_a_write_before("a stop app") == ["a stop app"]
     assert cluster.is_blocked
     cluster.reach("b", 11)
     assert cluster.settle() == ["a demote db"]
-    assert cluster.report[2:] == (1, "b", "")
+    assert cluster.report[2:5] == (1, "b", "")
 
 
 def test_the_primary_resumes_if_the_target_dies_while_the_writes_are_blocked(cluster):
@@ -182,7 +205,7 @@ def test_a_stop_serves_for_a_bounded_time_and_reports_the_loss(cluster):
     assert cluster.leave(must=True) + cluster.settle(CATCH_UP_MS) == []
     assert cluster.settle(CATCH_UP_AT_STOP_MS) == ["a stop app"]
     assert cluster.settle(OVERDUE_BLOCK_MS) == ["a demote db"]
-    assert cluster.report[2:] == (1, "", "")
+    assert cluster.report[2:5] == (1, "", "")
     ((_, why),) = cluster.nodes["a"].catch_up.warnings
     assert "3 transactions behind" in why
     assert cluster.nodes["b"].promotion.choices["db"].source_position == {"0-1": 13}
