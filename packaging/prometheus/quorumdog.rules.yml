@@ -56,7 +56,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.job }}: {{ $labels.peer }} is missing"
-          description: "A member's daemon is stopped, its machine or network is down, or it has another key, cluster name or member list. Another failure may lose the quorum. Run `systemctl status quorumdog` and `quorumdog status` on that node. If it runs, check that the firewalls allow the cluster port over TCP and UDP. If its machine is lost, replace it (docs/changes.md#replace-a-dead-node). Remedy: start quorumdog on that node, or repair its network or firewall."
+          description: "A member's daemon is stopped, its machine or network is down, or it has another key, cluster name or member list. Another failure may lose the quorum. Run `systemctl status quorumdog` and `quorumdog status` on that node. If it runs, check that the firewalls allow the cluster port over TCP and UDP. If its machine is lost, replace it (docs/changes.md#replace-a-dead-node). Remedy: start quorumdog on that node, or check the network and the firewall at both ends."
 
       - alert: QuorumdogAlarm
         expr: quorumdog_alarm == 1

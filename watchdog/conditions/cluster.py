@@ -75,7 +75,8 @@ ONLY_WITNESSES_LEFT: Final = NO_COORDINATOR.variant(
     cause="no node is the coordinator, because only witnesses are reachable", remedy=""
 )
 NOBODY_HEALTHY: Final = NO_COORDINATOR.variant(
-    cause="no node is the coordinator, because a check fails on every node that could lead",
+    cause="no node is the coordinator, because a check fails on every reachable node that "
+    "could lead",
     remedy="",
 )
 NOBODY_ELIGIBLE: Final = NO_COORDINATOR.variant(
@@ -202,7 +203,7 @@ UNREACHABLE: Final = Condition(
     "check that the firewalls allow the cluster port over TCP and UDP. If its machine is lost, "
     "replace it (docs/changes.md#replace-a-dead-node).",
     cause="{node} is not reachable",
-    remedy="start quorumdog on {node}, or repair its network or firewall",
+    remedy="start quorumdog on {node}, or check the network and the firewall at both ends",
     traits=Trait.NO_WAL_POSITION,
 )
 CONNECTION_FAILED: Final = UNREACHABLE.variant(

@@ -29,7 +29,7 @@ def test_commits_continue_without_the_standby_which_is_then_not_promoted() -> No
 
         cluster.lab.cut("alpha")
         cluster.lab.heal("beta")
-        wait_for_status("beta", "has accepted writes without this standby")
+        wait_for_status("beta", "may have accepted writes without this standby")
         expect_safe("beta" not in databases.primaries(), "the outdated standby was promoted")
 
         cluster.lab.heal("alpha")

@@ -196,7 +196,7 @@ def test_a_promise_says_nothing_about_a_later_primary():
 
 def test_in_a_grown_cluster_a_standby_waits_only_for_a_primary_that_ran_alone():
     alone = standby(a={"pair": PairReport(is_alone=True)})
-    assert "has accepted writes without" in PairProof().blocker(alone.view, RECORD).text
+    assert "may have accepted writes without" in PairProof().blocker(alone.view, RECORD).text
     assert PairProof().blocker(vary(alone, a={"pair": {"is_alone": False}}).view, RECORD) is None
     assert PairProof().blocker(standby().view, RECORD) is None
 
