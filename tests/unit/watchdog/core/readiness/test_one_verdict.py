@@ -199,7 +199,7 @@ def test_a_pause_without_a_primary_is_an_outage():
 @pytest.mark.parametrize(
     ("fault", "cause", "code"),
     [
-        ("verdict b b dead; verdict a a dead", "a check fails on every node", 1),
+        ("verdict b b dead; verdict a a dead", "fails on every reachable node", 1),
         ("drain b 100s; tick 1s; crash a", "b is drained", 1),
         ("service a; crash a", "the service that the VIPs follow runs nowhere", 1),
         ("crash a; crash c", "b has no quorum, with 1 of the 2 votes", 2),
