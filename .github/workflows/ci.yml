@@ -45,6 +45,6 @@ jobs:
       - uses: ./.github/actions/prepare
         with:
           python: ${{ matrix.python }}
-      - run: sudo env "PATH=$PATH" PYTHON=python3 .ci/run "$SUITE"
+      - run: sudo env "PATH=$PATH" PYTHON=python3 .ci/run --minutes 85 "$SUITE"
         env:
           SUITE: ${{ matrix.suite }}

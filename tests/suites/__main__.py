@@ -22,9 +22,9 @@ from tests.suites.changed import git
 from tests.suites.runner import ANY_FAILURE, Policy, Runner, results_directory, stored_results
 from tests.suites.suite import FAIL_FAST, VIOLATION, Mode, Result, Suite, Verdict, output_of
 
-CI_MINUTES: Final = 85
+CI_MINUTES: Final = 89
 SUITE_LIMIT_S: Final = 170 * 60
-"""Both are below the limits of the workflows, so that a run can still report where it was."""
+"""Both are below the limits of the CI services, so that a run can still report where it was."""
 NARROWING: Final = ("SEED", "SEEDS", "INPUTS", "MUTANTS", "FILES", "NEWCOMERS")
 PLANS: Final = {"ci": plans.CI, "long": plans.LONG, "extended": plans.EXTENDED}
 JOBS: Final = PLANS | {"ci": plans.CI_JOBS}
