@@ -99,6 +99,8 @@ def test_mariadb_starts_switches_over_fails_over_and_rejoins(machines) -> None:
 
     machines[first].run("sh", "-c", "kill -KILL $(cat /run/mysqld/mysqld.pid)")
     assert write_and_replicate(machines, 3) == target
+    # The server replicates before the agent's start ends. Until then, a failover needs an operator.
+    machines[target].run("quorumdog", "wait", "--healthy", "--timeout", "100s")
 
     machines[target].run("ip", "link", "set", LINK, "arp", "off")
     machines[target].run("ip", "neighbour", "flush", "dev", LINK)
