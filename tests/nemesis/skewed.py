@@ -15,20 +15,29 @@ from typing import Any, Final
 
 LIBRARIES: Final = Path("/usr/lib")
 NAME: Final = "libfaketime.so.1"
+MONOTONIC_WAITS: Final = (b"timerfd_settime", b"pthread_cond_timedwait")
+"""The node's timer and the wait for the GIL. libfaketime shifts their deadlines as if they were on
+the wall clock, and has no option against that. The timer then fails, and the wait spins."""
 
 
-def library() -> str:
-    """The path of libfaketime."""
+def library(directory: Path) -> str:
+    """Write a copy of libfaketime that does not export MONOTONIC_WAITS, and return its path."""
     found = next(iter(sorted(LIBRARIES.glob(f"*/faketime/{NAME}"))), None)
     if found is None:
         raise SystemExit(f"{NAME} is not installed: packaging/prerequisites.sh installs it")
-    return str(found)
+    copy, code = directory / NAME, found.read_bytes()
+    for name in MONOTONIC_WAITS:  # the first occurrence is in the table of dynamic symbols
+        code = code.replace(name + b"\0", name.upper() + b"\0", 1)
+    copy.unlink(missing_ok=True)  # a process of an earlier start may still have it mapped
+    copy.write_bytes(code)
+    copy.chmod(0o644)
+    return str(copy)
 
 
 def environment(file: str) -> dict[str, str]:
     """The environment that gives a process another wall clock."""
     return {
-        "LD_PRELOAD": library(),
+        "LD_PRELOAD": library(Path(file).parent),
         "FAKETIME_TIMESTAMP_FILE": file,
         "FAKETIME_NO_CACHE": "1",
         "FAKETIME_DONT_FAKE_MONOTONIC": "1",
