@@ -120,6 +120,7 @@ SILENT: Final = {
     "stop-both@leader": (MAY, MUST, MUST),
     "frozen-everything@leader": (MAY, MUST, MUST),
     "cgroup-freeze@leader": (MAY, MUST, MUST),
+    "hook-hangs-off": (MAY, MAY, MAY),  # it sends no release, and may be back before a takeover
     "link-down@leader": (MAY, MUST, MUST),
     "silent-cut@leader": (NEVER, MUST, MUST),
     "cut-from-peers@leader": (NEVER, MUST, (1, 2)),
