@@ -4,18 +4,22 @@ All other system tests rely on this.
 """
 
 import itertools
+import os
 import socket
 from contextlib import closing, suppress
 from functools import partial
+from pathlib import Path
 from typing import Final
 
 import pytest
 
 from harness.cluster import VIPS, SystemCluster, run_cluster
+from harness.process_lab import children
 from harness.safety import SafetyViolation
 from tests.system.observers import scenario
 from watchdog.cli.demo.lab import LabError, TooLateError
 from watchdog.cli.demo.observer import inside
+from watchdog.guardian import sentinel
 
 PORT: Final = 7000
 WAIT_S: Final = 0.3
@@ -130,3 +134,11 @@ def test_a_cluster_forms_and_its_processes_are_found_and_frozen() -> None:
         cluster.thaw(other, "both")
         assert cluster.wait_healthy() == leader
         cluster.expect_one_holder()
+
+
+def test_no_process_of_a_daemon_can_delay_the_timestamps_of_the_observer() -> None:
+    with run_cluster(2, start=False) as cluster:
+        journal = bytes(cluster.journal.path)
+        commands = {x: Path(f"/proc/{x}/cmdline").read_bytes() for x in children(os.getpid())}
+        (observer,) = (pid for pid, command in commands.items() if journal in command)
+        assert os.sched_getparam(observer).sched_priority > sentinel.PRIORITY

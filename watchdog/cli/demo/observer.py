@@ -225,6 +225,9 @@ def _address(message: bytes) -> str | None:
 
 NETNS_FOLDER: Final = Path("/run/netns")
 NICE: Final = -15
+PRIORITY: Final = 20
+"""Above that of every daemon process. An address change is dated when it is read, so a busy daemon
+would otherwise make it look late."""
 _CLONE_NEWNET: Final = 0x40000000
 _T = TypeVar("_T")
 
@@ -344,9 +347,8 @@ class ObserverLoop:
 def main() -> None:
     with suppress(OSError):  # unprivileged, so timestamps may be slightly late
         os.setpriority(os.PRIO_PROCESS, 0, NICE)
-        os.sched_setscheduler(
-            0, os.SCHED_RR, os.sched_param(os.sched_get_priority_min(os.SCHED_RR))
-        )
+        for priority in (os.sched_get_priority_min(os.SCHED_RR), PRIORITY):  # up to RLIMIT_RTPRIO
+            os.sched_setscheduler(0, os.SCHED_RR, os.sched_param(priority))
     ObserverLoop(ObserverSpec.from_json(sys.argv[1])).run()
 
 
