@@ -7,9 +7,10 @@ import pytest
 from tests.simulation.context import Violation
 from tests.simulation.liveness.directed import replicated_cluster
 from tests.simulation.liveness.doubt import WROTE_ON
+from tests.simulation.liveness.faults import CHECK_FAILS
 from tests.simulation.liveness.world import SERVED
 from tests.simulation.services.checker import NOTICE_NS
-from tests.simulation.services.mix import REDIS, SNAPSHOT_REDIS
+from tests.simulation.services.mix import MARIADB, REDIS, SNAPSHOT_REDIS
 from watchdog.resources.services.rules import last_write
 from watchdog.timing.instant import SECOND
 
@@ -42,3 +43,40 @@ def test_a_primary_that_wrote_unwatched_before_its_reboot_needs_an_operator():
         world.advance(NOTICE_NS + SECOND)
         reboot_all_but_the_replica(world)
         assert world.context.excused == {WROTE_ON: 1}
+
+
+def break_coordinator(world, *kinds):
+    coordinator = world.holder
+    world.keep_healthy([x for x in world.machines if x is not coordinator])
+    for kind in kinds:
+        world.break_permanently(coordinator, kind)
+    return coordinator
+
+
+@pytest.mark.parametrize(("engine", "topology"), [(REDIS, "2w"), (MARIADB, "3")])
+def test_a_frozen_primary_that_also_fails_its_check_is_replaced_in_time(engine, topology):
+    with closing(replicated_cluster(engine.builtin, topology)) as world:
+        old = break_coordinator(world, "server freezes", CHECK_FAILS)
+        world.advance(15 * SECOND)
+        assert world.primary not in (None, old.server)
+
+
+def test_a_coordinator_that_loses_its_runner_before_the_promotion_steps_down():
+    with closing(replicated_cluster(REDIS.builtin, "5")) as world:
+        first = break_coordinator(world, "manager hangs", "guardian freeze")
+        while world.holder in (None, first):
+            world.advance(SECOND // 10)
+        second = world.holder
+        world.advance(SECOND // 2)
+        assert world.primary is None
+        world.healthy.remove(second)
+        world.break_permanently(second, "manager gone")
+        world.expect_served()
+        assert not world.context.excused
+
+
+def test_a_coordinator_keeps_its_primary_without_a_runner_even_if_a_check_fails():
+    with closing(replicated_cluster(REDIS.builtin)) as world:
+        old = break_coordinator(world, "manager gone", CHECK_FAILS)
+        world.advance(12 * SECOND)
+        assert (world.holder, world.primary) == (old, old.server)

@@ -263,6 +263,8 @@ class ResourceReport(NamedTuple):
     verified_ms: int = 0
     """The published commit policy holds unless a configuration file has changed since this
     CLOCK_BOOTTIME; 0 if the keeper cannot tell."""
+    instance_failures: int = 0
+    """How often the local instances of promotable services have failed."""
 
     @property
     def ineligible_text(self) -> str:

@@ -60,6 +60,13 @@ REDIS = """
 agent = "ocf:heartbeat:redis"
 params = { config = "{home}/redis.conf" }
 """
+CHECKED = """hang_timeout = "10s"
+[check.ping]
+command = ["/usr/bin/env", "redis-cli", "ping"]
+every = "1s"
+timeout = "900ms"
+fails = 2
+"""
 REDIS_CONF = "dir /run/redis\nprotected-mode no\nrepl-diskless-sync-delay 0\n"
 GET = """
 import http.client, sys
@@ -317,3 +324,22 @@ def test_the_built_in_redis_survives_a_switchover_and_a_kill() -> None:
         lab.wait(lambda: lab.row(first, "redis").get("state") == "promoted")
         assert say("incr", "k") == "3"
         lab.wait(lambda: ask(lab, second, "redis-cli", "get", "k") == "3")
+
+
+@pytest.mark.redis
+def test_a_frozen_redis_is_replaced_although_it_has_refused_a_handover() -> None:
+    """The check fails long enough before `hang_timeout` for the handover to time out."""
+    with machines(REDIS.replace("ocf:heartbeat:", "builtin:") + CHECKED) as lab:
+
+        def say(*words: str) -> str:
+            return ask(lab, "gamma", "redis-cli", "-h", VIP, *words)
+
+        first, second = ready(lab)
+        assert say("incr", "k") == "1"
+        wait_complete(lab, first, second)
+        os.kill(int(say("info", "server").partition("process_id:")[2].split()[0]), signal.SIGSTOP)
+        lab.cluster.wait("a refusal", lambda: "HANDOVER_FAILED" in lab.cluster.log(first), 20)
+        lab.cluster.wait(
+            "the failover", lambda: lab.row(second, "redis").get("state") == "promoted", 30
+        )
+        assert say("incr", "k") == "2"

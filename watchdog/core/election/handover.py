@@ -173,7 +173,7 @@ class HandoverPreparation:
         self._connected: set[str] = set()
         self.is_keeper_ineligible = False
         self.is_urgent = False
-        """This node has failed, and has plain services. `HungRunner` sets this and the next two."""
+        """This node has failed, and has no primary. `HungRunner` sets this and the next two."""
         self.skipped: str | None = None
         """The runner's name if it is not awaited, so that the teardown kills the services."""
         self.default_successor: str | None = None
@@ -193,6 +193,8 @@ class HandoverPreparation:
 
         Each other standby still gets one attempt, because it may have the WAL that these lack.
         """
+        self._failures_at_attempt = 0
+        """The value of `_instance_failures` when a handover was last attempted."""
 
     @property
     def is_needed(self) -> bool:
@@ -265,6 +267,7 @@ class HandoverPreparation:
         is_exempt = is_asked or must or self._is_alternative(reason, successor)
         if self.is_backing_off(reason, now) and not is_exempt:
             return True
+        self._failures_at_attempt = self._instance_failures
         if lost := [name for name in awaited if name not in self._connected]:
             self._fail_without(lost[0], reason, now)
             return True
@@ -277,7 +280,14 @@ class HandoverPreparation:
         self._ctx.out.log("prepares", reason=reason.text, successor=successor)
         return True
 
+    @property
+    def _instance_failures(self) -> int:
+        return sum(report.instance_failures for report in self._reports.values())
+
     def is_backing_off(self, reason: Reason, now: Instant) -> bool:
+        """The back-off spares the clients of a working primary, so it ends if that one fails."""
+        if self._instance_failures != self._failures_at_attempt:
+            return False
         is_verdict = reason.code is ReasonCode.CALLED_DEAD
         until_ns = self._verdict_retry_ns if is_verdict else self._paused_until_ns
         return reason.code in self._failed and now.boot_ns < until_ns

@@ -10,7 +10,7 @@ that action. It also keeps the stamp of the data, and reads the settings that ca
 import asyncio
 import contextlib
 import hashlib
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -117,6 +117,7 @@ class ReplicationWatch:
         self._origin = tampering.Origin()
         self._may_be_blocked = False
         self._was_urgent = False
+        self._has_timed_out = False
         self._awaited: Position = {}
         self._link_down: tuple[str, int] | None = None
         """The node to which the Redis replica has no link, and since when."""
@@ -184,8 +185,28 @@ class ReplicationWatch:
             self._apply(events.SettingsRead(durability.unsafe_settings(self._service.plan, values)))
 
     async def _ask(self, question: Callable[[], Awaitable[T]]) -> T:
-        async with self._lock, asyncio.timeout(self._timeout_s):
-            return await question()
+        async with self._lock:
+            if await self._stays_silent():
+                raise TimeoutError
+            async with self._deadline():
+                return await question()
+
+    @contextlib.asynccontextmanager
+    async def _deadline(self) -> AsyncIterator[None]:
+        try:
+            async with asyncio.timeout(self._timeout_s):
+                yield
+        except TimeoutError:
+            self._has_timed_out = self._service.is_measured
+            raise
+
+    async def _stays_silent(self, *, is_due: bool = False) -> bool:
+        """Ask for the health if that is due, or a request has timed out. Needs the lock.
+
+        Otherwise each request in the queue would delay the count towards `hang_timeout`.
+        """
+        is_due, self._has_timed_out = is_due or self._has_timed_out, False
+        return is_due and await self.health.ask(TIMEOUT_S) is Health.SILENT
 
     async def _ask_health(self) -> None:
         async with self._lock:
@@ -451,7 +472,7 @@ class ReplicationWatch:
             self._apply(ServerReading())
             return
         async with self._lock:
-            is_silent = with_health and await self.health.ask(TIMEOUT_S) is Health.SILENT
+            is_silent = not action and await self._stays_silent(is_due=with_health)
             now, choice, script_ms, flushed = clock.now_ms(), self._choice, None, None
             source = choice.source_position if choice and choice.promoted else {}
             is_final = not (choice and choice.promoted)
@@ -464,7 +485,7 @@ class ReplicationWatch:
             try:
                 sample = ReplicationSample(why=NO_ANSWER)
                 if not is_silent:
-                    async with asyncio.timeout(self._timeout_s):
+                    async with self._deadline():
                         await self._act(action, blocks=blocks)
                         sample = self._meter.measure(await server.sample(), source, now)
             except OSError as error:  # includes TimeoutError

@@ -46,7 +46,10 @@ def events_of(manager: str, report: ResourceReport) -> list[Event]:
         ),
         ResourceReported(report, manager),
         PreparationReported(
-            **report.handover._asdict(), manager=manager, is_killable=report.is_killable
+            **report.handover._asdict(),
+            manager=manager,
+            is_killable=report.is_killable,
+            instance_failures=report.instance_failures,
         ),
     ]
 

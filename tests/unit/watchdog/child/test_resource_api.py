@@ -36,6 +36,7 @@ REPORT = ResourceReport(
     warning_occurrence="[]",
     pulse=5,
     verified_ms=8,
+    instance_failures=9,
 )
 
 
@@ -65,6 +66,7 @@ def test_a_report_reaches_the_core_and_never_calls_the_node_unhealthy():
             is_killable=True,
             cause="hung",
             remedy="kill it",
+            instance_failures=9,
         ),
     ]
 

@@ -158,6 +158,16 @@ def test_the_pause_after_a_failed_stop_doubles_until_one_succeeds(reason, pause_
         stop.begin(ms, reason)
 
 
+def test_each_failure_of_the_primary_ends_the_pause_once():
+    stop = Stopping()
+    stop.report(instance_failures=3)
+    for count in (3, 4):
+        assert stop.begin()
+        stop.finish(failure="it does not answer", instance_failures=count)
+        assert not stop.begin()
+        stop.report(instance_failures=count + 1)
+
+
 @pytest.mark.parametrize("flag", ["is_asked", "must"])
 def test_an_operator_or_a_shutdown_overrides_the_pause(flag):
     stop = Stopping()
