@@ -22,6 +22,7 @@ CLAIMED: Final = "an absent node has announced its promotion, and may have serve
 OLD_SNAPSHOT: Final = "Redis has crashed without a log, and no current replica has kept running"
 WROTE_ON: Final = "Redis has restarted with writes that nothing has compared with its replica"
 CONFIRMER_GONE: Final = "MariaDB's primary is gone, and so is a relay log that may have commits"
+GTID_MISSING: Final = "MariaDB has restarted, and its OCF agent lacks the GTID of another server"
 REPORT_NS: Final = 4 * SECOND
 """How long it may take until a replica's position is read, reported and stored."""
 
@@ -91,7 +92,7 @@ class DataDoubt:
         since_ns = self._led_ns - REPORT_NS
         was_away = any(self._disturbed_ns.get(x, 0) > since_ns for x in healthy)
         if primary in servers:
-            return self._claim(heard) or self._after_restart()
+            return self._claim(heard) or self._awaited_gtid(heard) or self._after_restart()
         if not current:
             return LEFT_BEHIND if primary.machine in heard else UNWATCHED
         replicas = (x for x in world.servers if x is not primary)
@@ -113,6 +114,17 @@ class DataDoubt:
     def _claim(self, heard: list[ServiceMachine]) -> str:
         newest = max((x.keeper.stored_record for x in heard), key=lambda record: record.key)
         return CLAIMED if newest.is_claim and all(x.name != newest.primary for x in heard) else ""
+
+    def _awaited_gtid(self, heard: list[ServiceMachine]) -> str:
+        """The agent's own guard: the primary may have crashed with settings that lose commits."""
+        primary = self._primary
+        if not isinstance(primary, SemiSyncMariadb) or primary.machine.plan.is_builtin:
+            return ""
+        others = (x for x in self._world.servers if x is not primary)
+        is_complete = all(
+            x.machine in heard and x.process and not x.process.is_stalled for x in others
+        )
+        return "" if is_complete else GTID_MISSING
 
     def _after_restart(self) -> str:
         """Redis has lost its offset, so only the time of its last write relates it to a replica."""
