@@ -25,9 +25,6 @@ BEFORE_S: Final = 0.5
 """How long a healthy cluster is watched before each fault."""
 BLIND_S: Final = 1.0
 """If the observer was delayed for longer, it has seen too little."""
-LATE_FALLBACK_S: Final = 3.0
-"""A standby that confirms a position too late causes a fallback up to two polls and the grace
-period afterwards, even if it has recovered. A fault in that time would be a second one."""
 GATED: Final = "nft"
 PICKS_MAX: Final = 100
 
@@ -146,9 +143,6 @@ def _strike(testbed: NemesisTestbed, step: Step, result: Result) -> None:
         if testbed.pooler is not None:
             testbed.site.wait_commit(step.recovery_s)
         result.recovery_s = (now_ns() - result.healed_ns) / 1e9
-        if testbed.shape.postgresql == "fallback":
-            testbed.pause(LATE_FALLBACK_S)
-            testbed.wait_healthy(step.recovery_s)
     except NotInjectedError as error:
         result.failures.append(f"not injected: {error}")
     except (*TIMEOUTS, LabError, AssertionError, OSError) as error:

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple, Self
 
 from watchdog.resources.postgresql.rules import synchronous
 from watchdog.resources.postgresql.rules.actions import OverrideStandbys
-from watchdog.resources.postgresql.rules.machine import fallback, list_effect
+from watchdog.resources.postgresql.rules.machine import fallback, list_effect, senders
 from watchdog.resources.postgresql.rules.machine.events import (
     ActionBegun,
     ActionDone,
@@ -68,6 +68,8 @@ class StandbyWatch(NamedTuple):
     """Since when the primary has run without a standby that keeps up."""
     first_barrier: int = 0
     """The position with which `has_barrier` became true."""
+    polled: tuple[int, int] = (0, 0)
+    """The primary's WAL positions at the previous poll and at the latest one."""
 
     def after(self, view: KeeperInputs, new_mark: _Mark | None) -> Self:
         watch = self
@@ -77,6 +79,8 @@ class StandbyWatch(NamedTuple):
             watch = self._replace(report=report, heard_ms=heard_ms, streamed=streamed)
         if view.poll.role is not ServerRole.PRIMARY:
             return watch.without_barrier()._replace(absent_ms=None)
+        if new_mark is not None:
+            watch = watch._replace(polled=(watch.polled[1], new_mark.position))
         if (mark := watch.mark) is not None:
             is_late = view.has_lasted(mark.since_ms, LAG_MS)
             if watch.is_heard(view, LAG_MS) and watch.report.streamed >= mark.position:
@@ -97,7 +101,21 @@ class StandbyWatch(NamedTuple):
         return view.peer_report is not None and not view.has_lasted(self.heard_ms, within_ms)
 
     def keeps_up(self, view: KeeperInputs) -> bool:
-        return self.is_heard(view, LAG_MS) and self.report.streamed > 0 and not self.is_lagging
+        return self._is_streaming(view) and not self.is_lagging
+
+    def has_recovered(self, view: KeeperInputs) -> bool:
+        """Return True if the primary's server shows the standby at most one poll behind.
+
+        `keeps_up` learns that only some polls later, from the standby's keeper. This is no evidence
+        about data: it keeps a fallback from beginning, and never ends one.
+        """
+        aliases = dict(view.policy.aliases)
+        names = {aliases.get(node, node).lower() for node in view.other_servers}
+        ends = (end for name, end in senders.confirmed_by(view) if name.lower() in names)
+        return self._is_streaming(view) and any(end >= self.polled[0] for end in ends)
+
+    def _is_streaming(self, view: KeeperInputs) -> bool:
+        return self.is_heard(view, LAG_MS) and self.report.streamed > 0
 
 
 class PairPrimary(NamedTuple):
@@ -213,7 +231,8 @@ class PairPrimary(NamedTuple):
     def _must_go_alone(self, view: KeeperInputs) -> bool:
         if view.poll.role is not ServerRole.PRIMARY or self.is_alone(view):
             return False
-        is_absent = view.has_lasted(self.standby.absent_ms, GRACE_MS)
+        standby = self.standby
+        is_absent = view.has_lasted(standby.absent_ms, GRACE_MS) and not standby.has_recovered(view)
         if not view.cluster.two_node:
             # If the primary's own disk holds replication up, the standby must stay promotable.
             return is_absent and falls_back(view) and not view.poll.disk.stalled_ms

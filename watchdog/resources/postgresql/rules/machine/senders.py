@@ -31,7 +31,7 @@ class SenderWatch(NamedTuple):
         poll = view.poll
         if not poll.is_known:
             return SenderWatch(stalled=self.stalled)
-        ends = _confirmed_by(view)
+        ends = confirmed_by(view)
         behind = [one for one in ends if one[1] < poll.position and poll.is_commit_waiting]
         since = {one: self.behind_ms.get(one, view.now_ms) for one in behind}
         overdue = {x for x in behind if view.has_lasted(since[x], _patience_ms(view, x[0]))}
@@ -50,7 +50,7 @@ class SenderWatch(NamedTuple):
         spares = view.poll.spare_senders
         if not spares or view.cluster.paused:
             return None
-        working = {*_confirmed_by(view)} - self.stalled
+        working = {*confirmed_by(view)} - self.stalled
         spare_end = max((end for name, end in working if name in spares), default=0)
         for (name, end), since_ms in self.behind_ms.items():
             is_overdue = view.has_lasted(since_ms, _patience_ms(view, name) + HURRY_MS)
@@ -59,7 +59,7 @@ class SenderWatch(NamedTuple):
         return None
 
 
-def _confirmed_by(view: KeeperInputs) -> tuple[tuple[str, int], ...]:
+def confirmed_by(view: KeeperInputs) -> tuple[tuple[str, int], ...]:
     poll = view.poll
     return poll.replayed_by if poll.policy.awaits_replay else poll.flushed_by
 

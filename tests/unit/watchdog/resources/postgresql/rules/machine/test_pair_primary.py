@@ -221,6 +221,26 @@ def test_a_standby_lags_until_it_confirms_a_position_in_time():
     assert [keeps_up(state) for state in states] == [True, False, False, True]
 
 
+RECOVERED = {"flushed_by": (("B", POSITION + 200),)}
+
+
+@cases(
+    ("changes", "is_alone"),
+    recovered=({}, False),
+    still_behind=({"server": {"flushed_by": (("b", POSITION + 199),)}}, True),
+    another_client=({"server": {"flushed_by": (("backup", POSITION + 200),)}}, True),
+    not_replayed=({"server": {"policy": {"awaits_replay": True}}}, True),
+    not_streaming=({"b": {"pair": {"streamed": 0}}}, True),
+    unreachable=({"b": None}, True),
+    promise_expired=({"pair": {"expires_ms": NOW}}, True),
+)
+def test_no_fallback_begins_once_the_primary_sees_that_its_standby_has_recovered(changes, is_alone):
+    marked = polled(PAIRED, position=POSITION + 100)
+    late = polled(marked, LAG_MS, position=POSITION + 200, b={"pair": {"token": {"at_ms": 1}}})
+    state = polled(vary(late, server=RECOVERED | {"position": POSITION + 300}), GRACE_MS, **changes)
+    assert after(state, events.Saved(state.view.stored)).pair.wants_alone == is_alone
+
+
 def test_a_repeated_report_of_a_frozen_keeper_is_no_sign_of_life():
     assert keeps_up(polled(PAIRED, LAG_MS - 1))
     assert not keeps_up(polled(PAIRED, LAG_MS))
