@@ -13,6 +13,7 @@ from harness.network_faults import Pair, both_ways
 from tests.nemesis import faults
 from tests.nemesis.faults import MUST, NEVER, Fault, Injection
 from tests.nemesis.testbed import CLIENT, PAIR
+from tests.nemesis.verdict import holding
 from tests.nemesis.victims import NotInjectedError
 from watchdog.cli.demo.lab import run
 
@@ -69,14 +70,32 @@ def boots_behind_firewall(it: Injection) -> Iterator[None]:
 def replaced_by_operator(it: Injection) -> Iterator[None]:
     """The operator takes over from a dead coordinator, which then boots in a partition."""
     testbed, (standby,) = it.testbed, it.others
-    daemons = testbed.cluster.cluster
     testbed.power_switch.power_off(it.victim)
     testbed.pause(3.0)
-    words = ["form", "--without", it.victim, "--yes", "--config", str(daemons.config(standby))]
-    run(daemons.command(standby, *words))
+    _command(it, standby, "form", "--without", it.victim, "--yes")
     with faults.cut(_peers)(it):
         testbed.start(it.victim)
         yield
+
+
+@contextmanager
+def drained_without_release(it: Injection) -> Iterator[None]:
+    """The de-escalation hook hangs, so no release is sent, and the drain prevents a re-election."""
+    testbed, hangs = it.testbed, it.testbed.home(it.victim) / "hangs"
+    log = testbed.cluster.cluster.log(it.victim)
+    size = log.stat().st_size
+    hangs.write_text("de_escalation", encoding="ascii")
+    try:
+        _command(it, it.victim, "drain", it.victim, "--forever")
+        testbed.wait("the takeover", lambda: holding(testbed.look()) == {*it.others}, FENCE_S)
+        yield
+    finally:
+        hangs.unlink()
+    _command(it, it.victim, "drain", it.victim, "--off")
+    if b"event=de_escalation_failed" not in log.read_bytes()[size:]:
+        raise NotInjectedError("the de-escalation hook did not fail")
+    testbed.cluster.stop(it.victim, faults.STOP_S)  # this clears the hook's alarm
+    testbed.start(it.victim)
 
 
 @contextmanager
@@ -90,6 +109,11 @@ def split_brain(it: Injection) -> Iterator[None]:
         testbed.cluster.stop(name, faults.STOP_S)
     for name in testbed.names:
         testbed.start(name)
+
+
+def _command(it: Injection, node: str, *words: str) -> None:
+    daemons = it.testbed.cluster.cluster
+    run(daemons.command(node, *words, "--config", str(daemons.config(node))))
 
 
 def _peers(it: Injection) -> list[Pair]:
@@ -109,6 +133,7 @@ OWN: Final = (
     Fault("gateway-outage", faults.cut(_gateway), "all", NEVER, TAKEOVER_S),
     Fault("boot-behind-firewall@follower", boots_behind_firewall, "follower", NEVER, 15.0),
     Fault("boot-behind-firewall@all", boots_behind_firewall, "all", (0, 2), 18.0, fenced=False),
+    Fault("hook-hangs-in-drain", drained_without_release, "leader", MUST, 1.0, kind="hooks"),
 )
 OPERATOR: Final = Fault("operator-takeover", replaced_by_operator, "leader", MUST, TAKEOVER_S)
 SILENT: Final = {
