@@ -27,7 +27,7 @@ from watchdog.conditions import (
 from watchdog.conditions.codes import Severity
 from watchdog.conditions.model import Condition, Impact, Problem, Trait, status_code
 from watchdog.conditions.occurrence import Occurrence
-from watchdog.conditions.text import field_names
+from watchdog.conditions.text import Text, field_names
 
 ALARM_SUBJECTS: Final = (alarm_texts, guardian_alarms, service_alarms)
 SUBJECTS: Final = (
@@ -85,4 +85,6 @@ def received(
     if known and known.impact not in (Impact.LEAD, Impact.VOTE):
         blocks |= known.blocks_switchover  # which then does not follow from the impact
     explains = tuple(map(status_code, known.explains)) if known else ()
-    return Problem(node, code, severity, impact, blocks and node is not None, *texts, explains)
+    found = Problem(node, code, severity, impact, blocks and node is not None, *texts, explains)
+    # A drill stores the remedy only if that of this code is known not to lead back to `status`.
+    return found if known and known.repair is None else found._replace(repair=Text("", {}))

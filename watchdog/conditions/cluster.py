@@ -349,6 +349,7 @@ HANDOVER_FAILED: Final = Condition(
     confirm="`quorumdog switchover --dry-run` shows the current obstacle.",
     cause=OWN_MESSAGE,
     remedy="correct that, then run `quorumdog switchover`",
+    repair="",
     traits=Trait.OWN_REMEDY | Trait.EXPIRES,
 )
 
@@ -361,6 +362,7 @@ SWITCHOVER_FAILED: Final = Condition(
     confirm="`quorumdog switchover --dry-run` shows the current obstacle.",
     cause=OWN_MESSAGE,
     remedy="correct that, then run `quorumdog switchover`",
+    repair="",
     traits=Trait.OWN_REMEDY | Trait.EXPIRES,
 )
 

@@ -4,8 +4,11 @@ import re
 
 import pytest
 
-from watchdog.conditions import catalog, network
+from watchdog.conditions import catalog, cluster, network
+from watchdog.conditions.codes import Severity
+from watchdog.conditions.occurrence import TEXT_ONLY
 from watchdog.core.readiness import drill
+from watchdog.status import findings
 from watchdog.status.diagnosis import encoded
 from watchdog.status.parse import normalize
 
@@ -170,6 +173,23 @@ def test_no_problem_leaves_the_advice_to_move_or_to_look_again_after_a_drill() -
                 problem = encoded(one.at("b", **subject.SAMPLES)) | {"severity": "outage"}
                 kept = drill.lasting_remedy(drill.outage(reply(problem)))
                 assert not re.search(f"^{network.MOVE_FIRST}|quorumdog (status|drill)", kept), name
+
+
+CIRCULAR = "c cannot lead: see `quorumdog status`"
+
+
+@pytest.mark.parametrize(
+    "problem",
+    [
+        findings.problem("b", cluster.HANDOVER_FAILED, CIRCULAR),
+        findings.of_alarm("b", "HANDOVER_FAILED", CIRCULAR, TEXT_ONLY),
+        findings.of_alarm("b", "SWITCHOVER_FAILED", CIRCULAR, TEXT_ONLY),
+        findings.verbatim("b", "of_a_newer_version", CIRCULAR, Severity.PROBLEM),
+    ],
+)
+def test_a_circular_remedy_that_a_node_has_sent_is_reported_but_not_stored(problem) -> None:
+    found = drill.new_problem(reply(), reply(encoded(problem)), "b")
+    assert (found["remedy"], drill.lasting_remedy(found)) == ("see `quorumdog status`", "")
 
 
 def test_the_repair_of_an_unreachable_vip_is_its_remedy_without_the_switchover() -> None:
