@@ -91,6 +91,14 @@ def server_texts(found: NodeProblem) -> tuple[str, str]:
     return named or legacy_problems.attributed_to_server(node, found.cause, found.remedy)
 
 
+def runner_texts(failure: str) -> tuple[str, str]:
+    """Return the cause and the remedy of a service runner's failed handover, for display.
+
+    It quotes the obstacles of the servers, which the runners exchange only as text.
+    """
+    return legacy_problems.split_runner_failure(failure)
+
+
 def _only_quotes(condition: Condition) -> bool:
     """Return True if `condition` needs only the sender's whole text, as those of a self-test do."""
     is_split = Trait.OWN_REMEDY in condition.traits or condition.code is Code.LEFT_OUT

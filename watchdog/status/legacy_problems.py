@@ -19,6 +19,7 @@ _REMEDY: Final = (
     r"|look for `|wait for a primary|try again|`quorumdog (?:key save|check)` (?:restores|shows)))"
     r"|\. (?=Switch off |Upgrade it|Give both |If the (?:other nodes use|keeper cannot)|To accept )"
 )
+_REPLICA_REMEDY: Final = r"( on (\S+) [^;()]*\([^;()]*); ([^()]*)(\)|$)"
 _SERVER_SUBJECTS: Final = ("it ", "the server ", "the standby ")
 
 
@@ -30,6 +31,15 @@ def split_remedy(message: str) -> tuple[str, str]:
     """Return the cause in an alarm or warning, and the remedy at its end; "" if it has none."""
     cause, remedy, *_ = *re.split(_REMEDY, message, maxsplit=1), ""
     return cause, remedy[:1].lower() + remedy[1:]
+
+
+def split_runner_failure(failure: str) -> tuple[str, str]:
+    """Split "cannot ...: CAUSE; REMEDY", or "db on b ... (CAUSE; REMEDY)", which may be cut."""
+    if local := re.fullmatch(r"(cannot [^;()]*); (.*)", failure):
+        return local[1], local[2]
+    quoted = re.findall(_REPLICA_REMEDY, failure)
+    remedies = (f"on {node}, {remedy}" for _, node, remedy, end in quoted if end)
+    return re.sub(_REPLICA_REMEDY, r"\1)", failure), "; ".join(remedies)
 
 
 def attributed(node: str, message: str) -> tuple[str, str]:

@@ -39,7 +39,7 @@ from watchdog.core.events import PreparationReported
 from watchdog.core.health.eligibility import Eligibility
 from watchdog.core.messages import Ready, Release, ResignReply, Tenure, Transfer
 from watchdog.core.settings import promise_covers
-from watchdog.status import external
+from watchdog.status import external, findings
 from watchdog.status.reasons import NO_REASON, Reason, ReasonCode
 from watchdog.status.role import has_pending_check
 from watchdog.timing.instant import MS, SECOND, Instant, elapsed_hi
@@ -332,7 +332,7 @@ class HandoverPreparation:
         elif manager != self._ctx.settings.runner:
             self._keeper_failed(plan, why, now)
         else:
-            self._fail(plan.reason, _Failure.plain(why.text), now)
+            self._fail(plan.reason, _Failure(why.text, *findings.runner_texts(why.text)), now)
         return None
 
     def _has_stopped(self, manager: str, plan: PendingResignation) -> bool:

@@ -229,12 +229,28 @@ def test_the_refusal_of_an_older_keeper_keeps_its_remedy():
     assert (text.endswith("): a is hung"), remedy) == (True, "run `x`")
 
 
-def test_a_remedy_that_the_runner_quotes_in_parentheses_is_not_cut_off():
+@pytest.mark.parametrize(
+    ("failure", "cause", "remedy"),
+    [
+        ("db on b is behind (error 1; see X)", "db on b is behind (error 1)", "on b, see X"),
+        (
+            "db on b is behind (locked); db on c is behind (errant; rebuild it)",
+            "db on b is behind (locked); db on c is behind (errant)",
+            "on c, rebuild it",
+        ),
+        ("db on b is behind (errant; save th", "db on b is behind (errant)", ""),
+        ("cannot block the writes of db: no login; check X", "db: no login", "check X"),
+        ("b can no longer take over db; db on b is behind", "db; db on b is behind", ""),
+    ],
+)
+def test_the_runners_refusal_is_shown_with_one_remedy(failure, cause, remedy):
     stop = Stopping(RUNNER, KEEPER, has_services=True, has_two_managers=True)
-    failure = "db on b is behind (error 1; see SHOW SLAVE STATUS)"
     stop.begin()
     stop.finish(manager=RUNNER, failure=failure)
-    assert shown(stop.parts)[0].endswith(failure)
+    text, advice = shown(stop.parts)
+    assert text.endswith(cause)
+    assert advice == (remedy or cluster.HANDOVER_FAILED.remedy)
+    assert stop.alarm.endswith(failure)
 
 
 def test_the_words_of_a_successor_are_not_attributed_to_the_coordinator():
