@@ -184,8 +184,8 @@ def choose(
         what = f"{best} lacks {lag} bytes, and {lag_max} are allowed"
         if is_unbounded:
             what = f"its WAL position could not be measured, so {best} may lack any amount"
-        remedy = f"`quorumdog takeover --accept-loss` on {best} accepts that"
-        return CandidateChoice(None, f"waits for {record.node}: {what} ({remedy})")
+        remedy = f"To accept that, run `quorumdog takeover --accept-loss` on {best}"
+        return CandidateChoice(None, f"waits for {record.node}: {what}. {remedy}")
     # Without synchronous commits, a lag of 0 proves nothing: the primary's last report of its
     # position may be a second old.
     is_known = lag > 0 or (bool(last.policies) and last.is_synchronous)

@@ -1,5 +1,7 @@
 """Decides whether this node may be the coordinator. The election deposes one that may not."""
 
+from typing import Final
+
 from watchdog.resources.postgresql.rules.machine import (
     disks,
     handover,
@@ -18,7 +20,12 @@ from watchdog.resources.postgresql.rules.server import (
     is_same,
 )
 from watchdog.resources.postgresql.rules.synchronous import LOWERED_UNSEEN
-from watchdog.status.reasons import SERVER, ReasonForm
+from watchdog.status import legacy_reasons
+from watchdog.status.reasons import NOT_HERE, SERVER, ReasonForm
+
+REASON_SIZE_MAX: Final = 200 - len(SERVER)
+SENT_SIZE_MAX: Final = REASON_SIZE_MAX - len(NOT_HERE)
+"""The node process cuts a reason at 200 characters, and again with its prefix for the peers."""
 
 
 def blocker(state: KeeperState) -> Blocker | None:
@@ -108,7 +115,7 @@ def standby_blocker(state: KeeperState) -> Blocker | None:
     if is_successor:
         return None
     if not peer_leads and (found := selection.blocker_without_peer(state, record)):
-        return Blocker(f"a standby that {found.text}", ReasonForm.SERVER_IS)
+        return _standby_that(found.text, REASON_SIZE_MAX)
     has_all_wal = record == state.standby.has_all_of and state.standby.detached is None
     if has_all_wal and (not peer_leads or leader == record.node):
         return None
@@ -130,7 +137,7 @@ def _failover_blocker(state: KeeperState, record: PrimaryRecord) -> Blocker | No
     if (choice := selection.choice(state)) is None:
         return None  # some node must be elected in order to ask for the positions
     if choice.node is None:
-        return Blocker(f"a standby that {choice.why}", ReasonForm.SERVER_IS)
+        return _standby_that(choice.why, SENT_SIZE_MAX)
     if choice.node != view.node:
         return Blocker(
             f"a standby, and that of {choice.node} is chosen: {choice.why}", ReasonForm.SERVER_IS
@@ -138,6 +145,11 @@ def _failover_blocker(state: KeeperState, record: PrimaryRecord) -> Blocker | No
     if not view.server.has_caught_up:  # a long replay would outlast the election's time limit
         return Blocker("a standby that is replaying its WAL to be promoted", ReasonForm.SERVER_IS)
     if role_defaults.are_lowered_so_far(state):
-        why = f"a standby that is replaying its WAL, in which {LOWERED_UNSEEN}"
-        return Blocker(f"{why}. To accept that, run {ACCEPT_LOSS} here", ReasonForm.SERVER_IS)
+        why = f"is replaying its WAL, in which {LOWERED_UNSEEN}"
+        return _standby_that(f"{why}. To accept that, run {ACCEPT_LOSS} here", SENT_SIZE_MAX)
     return None
+
+
+def _standby_that(predicate: str, size_max: int) -> Blocker:
+    text = legacy_reasons.with_whole_remedy(f"a standby that {predicate}", size_max)
+    return Blocker(text, ReasonForm.SERVER_IS)

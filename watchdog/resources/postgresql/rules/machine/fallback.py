@@ -103,7 +103,7 @@ def blocker(view: KeeperInputs, record: PrimaryRecord) -> Blocker | None:
         return outdated_by(record)
     if not _needs_quorum(view, record) or _is_quorum(view, [*_informed(view)]):
         return None
-    why = f"too few nodes know whether {record.node} has accepted writes without this standby"
+    why = "too few nodes know whether it has accepted writes without this standby"
     return Blocker(
         f"waits for {record.node}: {why}. If that server is lost, run {ACCEPT_LOSS} here",
         ReasonForm.SERVER_DOES,

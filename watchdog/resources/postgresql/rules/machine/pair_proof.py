@@ -46,7 +46,7 @@ def is_peer_alone(view: KeeperInputs) -> bool:
 
 
 def outdated_by(record: PrimaryRecord) -> Blocker:
-    why = f"waits for {record.node}: {record.node} may have accepted writes without this standby"
+    why = f"waits for {record.node}: it may have accepted writes without this standby"
     return Blocker(f"{why}. If that server is lost, run {ACCEPT_LOSS} here", ReasonForm.SERVER_DOES)
 
 

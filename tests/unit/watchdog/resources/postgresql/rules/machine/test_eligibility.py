@@ -1,5 +1,6 @@
 """Which nodes may be the coordinator, and what `status` says about the others."""
 
+from ipc.words import TEXT_MAX
 from tests.unit.watchdog.resources.postgresql.rules.machine.situations import (
     CRASHED,
     DECLARED,
@@ -25,6 +26,7 @@ from tests.unit.watchdog.resources.postgresql.rules.machine.situations import (
     standby,
     successor,
 )
+from watchdog.core.election.hello_sender import UNFIT_SENT_MAX
 from watchdog.resources.postgresql.rules.machine import eligibility
 from watchdog.resources.postgresql.rules.machine.pair_proof import PeerRecord
 from watchdog.resources.postgresql.rules.machine.phases import (
@@ -36,6 +38,7 @@ from watchdog.resources.postgresql.rules.machine.phases import (
 from watchdog.resources.postgresql.rules.machine.view import NOT_POLLED
 from watchdog.resources.postgresql.rules.payload import NO_RECORD
 from watchdog.resources.postgresql.rules.server import STALLED_MS, ServerRole
+from watchdog.status.reasons import NOT_HERE
 
 UNPOLLED = {"server": NOT_POLLED, "polls": {"has_concluded": False}}
 BY_HAND = {"role": ServerRole.PRIMARY, "timeline": TIMELINE + 1}
@@ -129,3 +132,17 @@ def test_the_rules_for_a_primary_do_not_apply_to_a_standby():
     state = unheard(standby())
     assert eligibility.record_blocker(state.view) is None
     assert eligibility.peer_blocker(state) is None
+
+
+@cases("size", short=1, long=29, longest=63)
+def test_peers_get_the_whole_remedy_of_an_outdated_standby(size):
+    record = RECORD._replace(node="a" * size)
+    state = elected(record=record, fallback_no=1, c={"record": record})
+    sent = (NOT_HERE + eligibility.blocker(state).text)[:UNFIT_SENT_MAX]
+    assert f"waits for {record.node}: " in sent
+    assert sent.endswith(". If that server is lost, run `quorumdog takeover --accept-loss` here")
+
+
+def test_the_standby_of_a_pair_reports_both_commands_despite_a_long_name():
+    text = eligibility.blocker(pair(orphan(), pair_peer="a" * 29, vote_source="")).text
+    assert text[:TEXT_MAX].endswith("a` and `quorumdog takeover --accept-loss` here")

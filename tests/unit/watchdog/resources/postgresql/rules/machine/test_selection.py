@@ -232,7 +232,7 @@ def test_nobody_is_chosen_while_answers_are_missing(state):
     pair_without_a_promise=(pair(elected()), "a: it may have accepted writes"),
     primary_ran_alone=(
         pair(elected(a={"pair": ALONE}, overdue_in=NEXT)),
-        "a: a may have accepted writes",
+        "a: it may have accepted writes",
     ),
     former_primary_of_a_pair=(pair(elected(record=OWN)), "a: a may have been promoted"),
 )
