@@ -61,22 +61,18 @@ def test_a_frozen_primary_that_also_fails_its_check_is_replaced_in_time(engine, 
         assert world.primary not in (None, old.server)
 
 
-def test_a_coordinator_that_loses_its_runner_before_the_promotion_steps_down():
-    with closing(replicated_cluster(REDIS.builtin, "5")) as world:
-        first = break_coordinator(world, "manager hangs", "guardian freeze")
-        while world.holder in (None, first):
-            world.advance(SECOND // 10)
-        second = world.holder
-        world.advance(SECOND // 2)
-        assert world.primary is None
-        world.healthy.remove(second)
-        world.break_permanently(second, "manager gone")
-        world.expect_served()
-        assert not world.context.excused
-
-
-def test_a_coordinator_keeps_its_primary_without_a_runner_even_if_a_check_fails():
-    with closing(replicated_cluster(REDIS.builtin)) as world:
-        old = break_coordinator(world, "manager gone", CHECK_FAILS)
+def test_the_best_replica_keeps_the_lead_if_it_loses_its_runner_before_the_promotion():
+    with closing(replicated_cluster(REDIS.builtin, "3")) as world:
+        _, best, lagging = sorted(world.servers, key=lambda server: not server.is_primary)
+        lagging.is_link_silent = True
+        world.advance(2 * SECOND)
+        break_coordinator(world, "server crashes")
+        lagging.is_link_silent = False
+        for _ in range(10_000):
+            world.advance(SECOND // 500)
+            if world.holder is best.machine:
+                break
+        world.break_permanently(best.machine, "manager gone")
         world.advance(12 * SECOND)
-        assert (world.holder, world.primary) == (old, old.server)
+        assert world.checker.lacking(lagging)
+        assert (world.holder, world.primary) == (best.machine, None)

@@ -151,7 +151,7 @@ class ElectionView(NamedTuple):
     """The members that have lost their vote. For the coordinator of a pair: the peer, from a
     takeover or its exit until it supports this node again."""
     has_indirect_candidate: bool = False
-    """Only a peer reaches a healthy node, whose data may be old. Only the runner receives this."""
+    """A healthy node that only a peer reaches could take over. Only the runner receives this."""
     unstopped: tuple[str, ...] = ()
     """The unreachable peers that have reported an unfinished stop within the last RESTART_MS."""
     has_failed: bool = False

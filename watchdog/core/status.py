@@ -14,7 +14,7 @@ from watchdog.conditions.model import Report
 from watchdog.core.components import NodeComponents
 from watchdog.core.election.hello_sender import Findings, own_facts, own_findings
 from watchdog.core.election.leadership import LeadershipPhase
-from watchdog.core.election.relay import absent_and_unstopped, is_candidate_relayed, relayed_stops
+from watchdog.core.election.relay import absent_and_unstopped, has_indirect_candidate, relayed_stops
 from watchdog.core.maintenance import DRAIN, has_entries
 from watchdog.core.members.membership import votes_of
 from watchdog.core.members.roster import LostReason, Order
@@ -202,7 +202,7 @@ def election_view(
         or (parts.guardian.is_connected and parts.guardian.is_off),
         released=parts.resources.released,
         fit=tuple(fit),
-        has_indirect_candidate=is_runner and is_candidate_relayed(roster, now),
+        has_indirect_candidate=is_runner and has_indirect_candidate(parts.ctx, now),
         unstopped=absent_and_unstopped(roster, now) if is_runner else (),
         relayed_stops=relayed_stops(roster, now) if is_runner else (),
         called_dead=tuple(roster.called_dead),

@@ -23,6 +23,8 @@ OLD_SNAPSHOT: Final = "Redis has crashed without a log, and no current replica h
 WROTE_ON: Final = "Redis has restarted with writes that nothing has compared with its replica"
 CONFIRMER_GONE: Final = "MariaDB's primary is gone, and so is a relay log that may have commits"
 GTID_MISSING: Final = "MariaDB has restarted, and its OCF agent lacks the GTID of another server"
+REPLICAS_HIDDEN: Final = "the primary has crashed, and its node leads but can ask no replica"
+SUCCESSOR_UNREAD: Final = "the successor's server runs, and no runner can read its position"
 REPORT_NS: Final = 4 * SECOND
 """How long it may take until a replica's position is read, reported and stored."""
 
@@ -98,7 +100,20 @@ class DataDoubt:
         replicas = (x for x in world.servers if x is not primary)
         if isinstance(primary, SemiSyncMariadb) and any(self._is_lost(x, heard) for x in replicas):
             return CONFIRMER_GONE
-        return OUT_OF_CONTACT if was_away else ""
+        return OUT_OF_CONTACT if was_away else self._kept_lead()
+
+    def _kept_lead(self) -> str:
+        """Return why a coordinator without a primary cannot tell that another would do better."""
+        servers = self._world.servers
+        for server in (x for x in servers if x.machine.node and x.machine.node.is_coordinator):
+            machine, runner = server.machine, server.machine.keeper.loop
+            if server is not self._primary:
+                if server.process and (runner is None or runner.is_frozen):
+                    return SUCCESSOR_UNREAD
+            elif is_operable(machine) and server.process is not self._process:
+                peers = (x.machine for x in servers if x is not server)
+                return "" if any(map(machine.reaches, peers)) else REPLICAS_HIDDEN
+        return ""
 
     def _is_lost(self, replica: Server, heard: list[ServiceMachine]) -> bool:
         """Whether it cannot be asked, or has not caught up since its last start."""

@@ -173,7 +173,7 @@ class HandoverPreparation:
         self._connected: set[str] = set()
         self.is_keeper_ineligible = False
         self.is_urgent = False
-        """This node has failed, and has no primary. `HungRunner` sets this and the next two."""
+        """This node has failed, and has plain services. `HungRunner` sets this and the next two."""
         self.skipped: str | None = None
         """The runner's name if it is not awaited, so that the teardown kills the services."""
         self.default_successor: str | None = None
@@ -193,8 +193,10 @@ class HandoverPreparation:
 
         Each other standby still gets one attempt, because it may have the WAL that these lack.
         """
-        self._failures_at_attempt = 0
-        """The value of `_instance_failures` when a handover was last attempted."""
+        self._has_instance_failed = False
+        """An instance of a promotable service has failed since the last attempt began."""
+        self._blocking_manager = KEEPER
+        """The manager on which the last attempt has failed."""
 
     @property
     def is_needed(self) -> bool:
@@ -210,6 +212,8 @@ class HandoverPreparation:
         return self._reports[KEEPER].can_succeed
 
     def reported(self, event: PreparationReported) -> None:
+        earlier = self._reports[event.manager].instance_failures
+        self._has_instance_failed |= event.instance_failures > earlier
         self._reports[event.manager] = event
         self._connected.add(event.manager)
 
@@ -267,8 +271,9 @@ class HandoverPreparation:
         is_exempt = is_asked or must or self._is_alternative(reason, successor)
         if self.is_backing_off(reason, now) and not is_exempt:
             return True
-        self._failures_at_attempt = self._instance_failures
+        self._has_instance_failed = False
         if lost := [name for name in awaited if name not in self._connected]:
+            self._blocking_manager = lost[0]
             self._fail_without(lost[0], reason, now)
             return True
         self._no += 1
@@ -280,13 +285,9 @@ class HandoverPreparation:
         self._ctx.out.log("prepares", reason=reason.text, successor=successor)
         return True
 
-    @property
-    def _instance_failures(self) -> int:
-        return sum(report.instance_failures for report in self._reports.values())
-
     def is_backing_off(self, reason: Reason, now: Instant) -> bool:
         """The back-off spares the clients of a working primary, so it ends if that one fails."""
-        if self._instance_failures != self._failures_at_attempt:
+        if self._has_instance_failed and self._blocking_manager == self._ctx.settings.runner:
             return False
         is_verdict = reason.code is ReasonCode.CALLED_DEAD
         until_ns = self._verdict_retry_ns if is_verdict else self._paused_until_ns
@@ -326,7 +327,7 @@ class HandoverPreparation:
         if plan.must:
             plan.successor, plan.is_done = None, False
             return self._end(plan)
-        self.plan = None
+        self.plan, self._blocking_manager = None, manager
         if is_lost:
             self._fail_without(manager, plan.reason, now)
         elif manager != self._ctx.settings.runner:

@@ -2,8 +2,8 @@
 
 A member that hears both, such as a witness, names that *indirect candidate* in its HELLO. The
 coordinator then resigns, and an ordinary election follows. A node that gives way is never named
-itself, so two nodes cannot wait for each other. With replicated data, the other node has probably
-missed the latest writes, so only the service runner can decide to give way.
+itself, so two nodes cannot wait for each other. With replicated data nobody gives way, because the
+other node has probably missed the latest writes.
 
 The candidate cannot hear that a stop is unconfirmed, so the members in between withhold their votes
 meanwhile. Its quorum shares a voter with that of the old lease. Nothing here changes a promise.
@@ -38,13 +38,9 @@ def candidates_to_relay(roster: Roster, now: Instant) -> tuple[str, ...]:
 
 
 def has_indirect_candidate(ctx: NodeContext, now: Instant) -> bool:
-    """Return True if this node may give way to an indirect candidate without regard to data."""
-    return not ctx.settings.has_replicated_data and is_candidate_relayed(ctx.roster, now)
-
-
-def is_candidate_relayed(roster: Roster, now: Instant) -> bool:
     """Return True if a peer reaches a healthy candidate that this node does not."""
-    if not (unreachable := roster.unreachable(now)):
+    roster = ctx.roster
+    if ctx.settings.has_replicated_data or not (unreachable := roster.unreachable(now)):
         return False
     if not all(peer.hello.startup for peer in roster.peers.values() if peer.hello):
         return False  # a voter up to version 0.5.0 would not wait until the stop is confirmed

@@ -1,9 +1,8 @@
 """Lets a failed coordinator step down without a service runner that hangs or stays dead.
 
 The runner reports every second while it is asked to stop the services. A handover skips it after
-HUNG_NS of silence, if this node has failed, a successor is ready, and no promotion has begun in
-this epoch. The keeper is never skipped: no earlier report shows that the standbys have the latest
-commits.
+HUNG_NS of silence, if this node has failed, a successor is ready, and no service is promotable. The
+keeper is never skipped: no earlier report shows that the standbys have the latest commits.
 
 The timeout proves nothing. It only leads to an ordinary teardown, as at lease expiry, so RELEASE
 still needs the guardian's confirmation. Until the guardian or the cgroup tree confirms the stop,

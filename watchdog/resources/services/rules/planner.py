@@ -459,9 +459,8 @@ class ServicePlanner:
         is_pinned = election.is_paused and bool(election.epoch)
         # A failover or switchover during a pause must still reach the node with the best data.
         has_served = self.started == election.epoch or self.promotion.has_promoted(election.epoch)
-        why = self.promotion.ineligible or succession.across_cut(self.promotion, election)
-        if why and not self._has_database and not (is_pinned and has_served):
-            return Reason(ReasonCode.SERVICE_DATA, f"service {why.text}")
+        if self.promotion.ineligible and not self._has_database and not (is_pinned and has_served):
+            return Reason(ReasonCode.SERVICE_DATA, f"service {self.promotion.ineligible.text}")
         if not (is_pinned or self._has_database) and (text := self._cannot_serve):
             return Reason(ReasonCode.SERVICE_FAILED, text)
         if is_pinned or not (self._failure or self.fencing.banned):
@@ -477,7 +476,6 @@ class ServicePlanner:
             wanted = self._wanted
             # Only the alarm of a ban keeps that node from giving way to this one in turn.
             gives_way = election.has_indirect_candidate and self.banned is not None
-            gives_way &= all(x.plan.where != "promoted" for x in self.services.values())
             if gives_way or any(is_better(other, wanted) for other in others):
                 return Reason(ReasonCode.SERVICE_FAILED, self._failure)
         if self.fencing.banned and not all(other.is_barred for other in others):

@@ -1,16 +1,13 @@
 """Decides when a Redis or MariaDB that cannot serve leaves the lead to another, or tries again.
 
 A node gives way only to one that could promote now. So the last server that has the data is never
-excluded, however often it has failed. The exception is `across_cut`, where the other node
-cannot be asked.
+excluded, however often it has failed.
 """
 
 from collections.abc import Collection
 from typing import Final
 
 from watchdog.resources.services.rules import health_report
-from watchdog.resources.services.rules.absence import ABSENT_MS
-from watchdog.resources.services.rules.blockers import Blocker, Cause
 from watchdog.resources.services.rules.health import Health, Verdict
 from watchdog.resources.services.rules.judgement import health_in
 from watchdog.resources.services.rules.payload import RunnerInputs
@@ -44,32 +41,6 @@ def unfitness(service: ServiceState, state: PromotionState, others: Collection[s
         gives_way = bool(others) or state.choices[name].promoted not in ("", state.me)
     why = health_report.symptom(vitals.health)
     return f"service {name} cannot serve: {why}" if gives_way else ""
-
-
-def across_cut(state: PromotionState, election: RunnerInputs) -> Blocker | None:
-    """Return why the other of two MariaDB servers should lead, which only a witness reaches.
-
-    With `synchronous_fallback`, a listed replica has received every acknowledged commit, and can
-    serve alone. So the last primary gives way while it is down. The replica may be unable to
-    promote, as after a restart, so it gives way in turn from when that primary may start again.
-    A node that gives way is not an indirect candidate, so the other one keeps the lead.
-
-    This only moves the lead: the promotion applies all its guards.
-    """
-    if not (election.has_indirect_candidate and len(election.servers) == 2 and state.absent):
-        return None
-    if any(x.promoted or not x.service.plan.synchronous_fallback for x in state.wanted):
-        return None
-    peer = min(state.absent)
-    for choice in (x for x in state.wanted if not x.rank.is_forced):
-        if choice.record.primary == state.me and choice.record.lists(peer):
-            if not choice.service.is_up:
-                return Blocker(Cause.NOT_RUNNING, choice.name, state.me)
-        elif choice.record.primary == peer and choice.age_ms >= ABSENT_MS:
-            why = state.decisions[choice.name].why
-            if why and why.cause is not Cause.PEER_SILENT:  # an election ends that wait
-                return Blocker(Cause.PEER_WAS_PRIMARY, choice.name, peer)
-    return None
 
 
 def is_awaiting_retry(service: ServiceState, now: int) -> bool:

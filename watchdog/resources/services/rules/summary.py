@@ -1,6 +1,6 @@
 """Summarizes this node's services for its peers, the election, the alarms and `status`."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 from watchdog.child.resource_api import ElectionView, HandoverProgress, ResourceReport
@@ -23,7 +23,7 @@ from watchdog.resources.services.rules.payload import (
 )
 from watchdog.resources.services.rules.planner import ServicePlanner
 from watchdog.resources.services.rules.record import without_record
-from watchdog.resources.services.rules.recorder import Following, Relaying, Serving
+from watchdog.resources.services.rules.recorder import Following, Serving
 from watchdog.resources.services.rules.state import ReplicationSample, ServiceState, has_diverged
 from watchdog.status.workload_roles import InstanceState
 
@@ -143,20 +143,9 @@ def report_of(planner: ServicePlanner, own: ServicesPayload, view: ElectionView)
         ),
         payload=fencing.payload_prefix(digest) + own.text,
         record="" if planner.is_empty_coordinator else _required_prefix(planner, view.epoch),
-        is_killable=not promotable or _awaits_first_claim(planner, promotable),
+        is_killable=not promotable,
         instance_failures=sum(x.failures.total for x in promotable),
     )
-
-
-def _awaits_first_claim(planner: ServicePlanner, promotable: Sequence[ServiceState]) -> bool:
-    """Return True if this coordinator has accepted no writes in its epoch, and is not about to.
-
-    That outlasts the report, because the claim that precedes a promotion needs another one.
-    """
-    epoch, promotion = planner.election.epoch, planner.promotion
-    if not epoch or promotion.has_promoted(epoch) or any(x.is_active for x in promotable):
-        return False
-    return all(isinstance(x.phase, Relaying) for x in promotion.recorders.values())
 
 
 def _required_prefix(planner: ServicePlanner, epoch: int) -> str | None:

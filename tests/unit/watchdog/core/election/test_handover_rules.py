@@ -159,13 +159,30 @@ def test_the_pause_after_a_failed_stop_doubles_until_one_succeeds(reason, pause_
 
 
 def test_each_failure_of_the_primary_ends_the_pause_once():
-    stop = Stopping()
+    stop = Stopping(has_services=True)
     stop.report(instance_failures=3)
     for count in (3, 4):
         assert stop.begin()
         stop.finish(failure="it does not answer", instance_failures=count)
         assert not stop.begin()
         stop.report(instance_failures=count + 1)
+
+
+def test_a_reset_of_the_failure_count_keeps_the_pause():
+    stop = Stopping(has_services=True)
+    stop.report(instance_failures=3)
+    stop.begin()
+    stop.finish(failure="the replica lags", instance_failures=3)
+    stop.report(instance_failures=0)
+    assert not stop.begin()
+
+
+def test_the_failure_of_a_service_keeps_the_pause_after_the_keepers_refusal():
+    stop = Stopping(RUNNER, KEEPER, has_services=True, has_two_managers=True)
+    stop.report(RUNNER, done=stop.begin().no)
+    stop.finish(failure="the standby lags")
+    stop.report(RUNNER, instance_failures=1)
+    assert not stop.begin()
 
 
 @pytest.mark.parametrize("flag", ["is_asked", "must"])
