@@ -86,7 +86,10 @@ quorumdog --cluster a why
 
 # Only the gate may silence b: systemd does not watch it, and its VIPs no longer expire.
 systemctl stop quorumdog@a
-echo 1 >"$(find /sys/fs/cgroup -name quorumdog@b.service)/cgroup.freeze"
+# The sentinel has a second cgroup of that name.
+find /sys/fs/cgroup -name quorumdog@b.service | while read -r group; do
+    echo 1 >"$group/cgroup.freeze"
+done
 ip -n b address change 10.0.0.100/24 dev eth0 valid_lft forever preferred_lft forever
 ip -n b address change fd00::100/64 dev eth0 valid_lft forever preferred_lft forever
 for vip in $vips; do
