@@ -121,12 +121,16 @@ class _Reader:
             return file.read(size) or b""
 
     def _open_as_server(self, path: Path) -> int:
+        who = None
         for who in filter(None, self._accounts()):
             if (descriptor := file_access.open_as(path, who)) is not None:
                 return descriptor
+        remedy = "set the parameter `user` to the server's account"
+        if who is None:
+            raise OSError(f"there is no user {self._user} to read {path}; {remedy}")
         raise OSError(
             f"the user {self._user} cannot read {path}; check the permissions of that file and "
-            "its directories, or set the parameter `user` to the server's account"
+            f"its directories, or {remedy}"
         )
 
     def _accounts(self) -> Iterator[file_access.Credentials | None]:

@@ -26,7 +26,8 @@ def test_a_parameter_that_only_the_ocf_agent_has_is_an_error(tmp_path):
 
 
 def test_a_missing_server_is_reported_but_lets_the_daemon_start(tmp_path):
-    config = loaded(tmp_path, REDIS + 'params = { config = "/dev/null", bin = "/absent" }').config
+    params = 'params = { config = "/dev/null", user = "root", bin = "/absent" }'
+    config = loaded(tmp_path, REDIS + params).config
     assert [*service_problems(config, "alpha"), *service_warnings(config, "gamma")] == []
     (warning,) = service_warnings(config, "alpha")
     assert "/absent" in warning.why

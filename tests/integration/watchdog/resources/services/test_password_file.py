@@ -11,7 +11,7 @@ from watchdog.resources.services.drivers import client_of, driver_of
 
 def plan_of(engine, file):
     name = "password_file" if engine == "redis" else "admin_passwd_file"
-    params = {name: str(file), "config": "/dev/null"}
+    params = {name: str(file), "config": "/dev/null", "user": "root"}
     return ServicePlan("db", "", "builtin", engine, params, where="promoted")
 
 

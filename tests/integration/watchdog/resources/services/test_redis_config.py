@@ -44,6 +44,11 @@ def test_a_file_that_the_server_cannot_read_is_refused(config, closed):
         read(config, "redis")
 
 
+def test_an_unknown_user_is_named_as_the_cause():
+    with pytest.raises(OSError, match="there is no user absent-account to read /dev/null"):
+        read(Path("/dev/null"), "absent-account")
+
+
 @pytest.mark.parametrize("setting", ["Group", "SupplementaryGroups"])
 def test_the_account_of_the_unit_counts(config, monkeypatch, tmp_path, setting):
     account = SimpleNamespace(pw_name="kv", pw_uid=os.geteuid() + 1, pw_gid=os.getegid() + 1)
