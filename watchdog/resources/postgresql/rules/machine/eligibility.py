@@ -145,7 +145,7 @@ def _failover_blocker(state: KeeperState, record: PrimaryRecord) -> Blocker | No
     if not view.server.has_caught_up:  # a long replay would outlast the election's time limit
         return Blocker("a standby that is replaying its WAL to be promoted", ReasonForm.SERVER_IS)
     if role_defaults.are_lowered_so_far(state):
-        why = f"is replaying its WAL, in which {LOWERED_UNSEEN}"
+        why = f"replays WAL in which {LOWERED_UNSEEN}"
         return _standby_that(f"{why}. To accept that, run {ACCEPT_LOSS} here", SENT_SIZE_MAX)
     return None
 

@@ -14,6 +14,7 @@ from tests.unit.watchdog.resources.postgresql.rules.machine.test_disks import SY
 from tests.unit.watchdog.resources.postgresql.rules.machine.test_step import polled
 from watchdog.resources.postgresql.rules.choice import Drawback
 from watchdog.resources.postgresql.rules.machine import (
+    eligibility,
     events,
     phases,
     role_defaults,
@@ -71,6 +72,13 @@ def test_an_unreported_lower_default_makes_the_failover_wait(changes, node):
 def test_a_promotion_first_sees_what_the_backlog_changes(changes, polls, is_checked):
     state = polled(elected(**LIMITED, server=BEHIND, **changes), BEHIND, *polls)
     assert role_defaults.need_check(state) == is_checked
+
+
+def test_the_standby_says_in_full_what_an_operator_would_accept():
+    server = FROZEN._replace(has_lowered_default=True, is_backlog_torn=True)
+    text = eligibility.blocker(elected(**LIMITED, server=server)).text
+    assert "a standby that replays WAL" in text
+    assert "commits may be missing. To accept that, run" in text
 
 
 def test_a_switchover_needs_no_check():
