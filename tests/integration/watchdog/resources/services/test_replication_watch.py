@@ -112,6 +112,26 @@ def test_zeros_that_stay_in_the_log_are_reported_and_the_start_is_tried(monkeypa
     assert logged == [("service_log_not_trimmed", "no lease")]
 
 
+def test_queued_requests_do_not_delay_the_health_question_to_a_frozen_primary(monkeypatch):
+    asked = []
+
+    def hang(name):
+        monkeypatch.setattr(MariadbServer, name, lambda _: asked.append(name) or asyncio.Future())
+
+    monkeypatch.setattr("watchdog.resources.services.replication_watch.TIMEOUT_S", 0.01)
+    for name in ("extent", "has_position", "health"):
+        hang(name)
+    service = ServiceState(MARIADB, phase=phases.Promoted())
+    planner = ServicePlanner("alpha", "::1", [service], ServicesPayload(), has_fence=False)
+
+    async def story():
+        watch = ReplicationWatch(service, planner, SimpleNamespace(), lambda: None, "alpha")
+        return await asyncio.gather(watch.extent(), watch.stamp_path(), return_exceptions=True)
+
+    assert [type(error) for error in asyncio.run(story())] == [TimeoutError] * 2
+    assert asked == ["extent", "health"]
+
+
 def test_the_failure_of_a_frozen_primary_does_not_wait_for_a_query(monkeypatch):
     monkeypatch.setattr("watchdog.resources.services.replication_watch.TIMEOUT_S", 3600)
     monkeypatch.setattr(MariadbServer, "sample", lambda _: asyncio.Future())
