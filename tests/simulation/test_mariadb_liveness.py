@@ -32,6 +32,17 @@ def test_only_the_ocf_agent_needs_every_gtid_after_a_restart(engine, excused):
         assert set(world.context.excused) == excused
 
 
+def test_the_ocf_agent_needs_no_absent_server_if_a_replica_has_kept_running():
+    with closing(replicated_cluster(MARIADB, "3")) as world:
+        primary, survivor, absent = primary_first(world)
+        absent.machine.lose_power()
+        primary.kill()
+        world.keep_healthy([primary.machine, survivor.machine])
+        world.bound_ns = 50 * SECOND
+        world.expect_served()
+        assert not world.context.excused
+
+
 @pytest.mark.parametrize(("can_start", "excused"), [(True, set()), (False, {REPLICAS_HIDDEN})])
 def test_a_crashed_primary_keeps_the_lead_while_it_reaches_no_replica(can_start, excused):
     with closing(replicated_cluster(MARIADB_FALLBACK.builtin)) as world:

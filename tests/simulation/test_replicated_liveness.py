@@ -6,7 +6,7 @@ import pytest
 
 from tests.simulation.context import Violation
 from tests.simulation.liveness.directed import replicated_cluster
-from tests.simulation.liveness.doubt import WROTE_ON
+from tests.simulation.liveness.doubt import SUCCESSOR_UNREAD, WROTE_ON
 from tests.simulation.liveness.faults import CHECK_FAILS
 from tests.simulation.liveness.world import SERVED
 from tests.simulation.services.checker import NOTICE_NS
@@ -76,3 +76,17 @@ def test_the_best_replica_keeps_the_lead_if_it_loses_its_runner_before_the_promo
         world.advance(12 * SECOND)
         assert world.checker.lacking(lagging)
         assert (world.holder, world.primary) == (best.machine, None)
+
+
+def test_five_nodes_wait_for_the_runner_of_a_successor_that_has_all_writes():
+    with closing(replicated_cluster(REDIS.builtin, "5")) as world:
+        old = break_coordinator(world, "server crashes")
+        for _ in range(10_000):
+            world.advance(SECOND // 500)
+            if (successor := world.holder) not in (None, old):
+                break
+        world.keep_healthy([x for x in world.machines if x not in (old, successor)])
+        world.break_permanently(successor, "manager gone")
+        world.bound_ns = 15 * SECOND
+        world.expect_served()
+        assert set(world.context.excused) == {SUCCESSOR_UNREAD}

@@ -94,23 +94,23 @@ class DataDoubt:
         since_ns = self._led_ns - REPORT_NS
         was_away = any(self._disturbed_ns.get(x, 0) > since_ns for x in healthy)
         if primary in servers:
-            return self._claim(heard) or self._awaited_gtid(heard) or self._after_restart()
+            return self._claim(heard) or self._awaited_gtid(healthy, heard) or self._after_restart()
         if not current:
             return LEFT_BEHIND if primary.machine in heard else UNWATCHED
         replicas = (x for x in world.servers if x is not primary)
         if isinstance(primary, SemiSyncMariadb) and any(self._is_lost(x, heard) for x in replicas):
             return CONFIRMER_GONE
-        return OUT_OF_CONTACT if was_away else self._kept_lead()
+        return OUT_OF_CONTACT if was_away else self._kept_lead(healthy)
 
-    def _kept_lead(self) -> str:
-        """Return why a coordinator without a primary cannot tell that another would do better."""
+    def _kept_lead(self, healthy: list[ServiceMachine]) -> str:
+        """Return why a faulty coordinator without a primary cannot name a better node."""
         servers = self._world.servers
-        for server in (x for x in servers if x.machine.node and x.machine.node.is_coordinator):
+        for server in (x for x in servers if x.machine not in healthy and _leads(x.machine)):
             machine, runner = server.machine, server.machine.keeper.loop
             if server is not self._primary:
                 if server.process and (runner is None or runner.is_frozen):
                     return SUCCESSOR_UNREAD
-            elif is_operable(machine) and server.process is not self._process:
+            elif is_operable(machine) and not (server.process or server.can_start):
                 peers = (x.machine for x in servers if x is not server)
                 return "" if any(map(machine.reaches, peers)) else REPLICAS_HIDDEN
         return ""
@@ -130,16 +130,23 @@ class DataDoubt:
         newest = max((x.keeper.stored_record for x in heard), key=lambda record: record.key)
         return CLAIMED if newest.is_claim and all(x.name != newest.primary for x in heard) else ""
 
-    def _awaited_gtid(self, heard: list[ServiceMachine]) -> str:
+    def _awaited_gtid(self, healthy: list[ServiceMachine], heard: list[ServiceMachine]) -> str:
         """The agent's own guard: the primary may have crashed with settings that lose commits."""
         primary = self._primary
         if not isinstance(primary, SemiSyncMariadb) or primary.machine.plan.is_builtin:
             return ""
-        others = (x for x in self._world.servers if x is not primary)
-        is_complete = all(
-            x.machine in heard and x.process and not x.process.is_stalled for x in others
+        servers = self._world.servers
+        absent = sum(
+            x.machine not in heard or x.process is None or x.process.is_stalled
+            for x in servers
+            if x.machine not in healthy
         )
-        return "" if is_complete else GTID_MISSING
+        has_survivor = any(
+            x.process and x.process is self._caught_up.get(x)
+            for x in servers
+            if x.machine in healthy
+        )
+        return GTID_MISSING if absent > has_survivor else ""
 
     def _after_restart(self) -> str:
         """Redis has lost its offset, so only the time of its last write relates it to a replica."""
@@ -155,6 +162,11 @@ class DataDoubt:
 
     def _have_restarted(self, servers: list[Server]) -> int:
         return sum(not (x.process and x.process.has_replicated) for x in servers)
+
+
+def _leads(machine: ServiceMachine) -> bool:
+    node = machine.node
+    return bool(node and node.is_coordinator and not (node.frozen or machine.kernel.suspended))
 
 
 def _keeps_up(server: Server, primary: Server) -> bool:
