@@ -8,6 +8,7 @@ from harness.bgp import ROUTER, VIPS, run_bgp
 from harness.deadlines import expect_in_time
 from harness.safety import expect_safe
 from tests.system.operator_actions import expect_no_complaints, quorumdog
+from watchdog.cli.demo.lab import TooLateError
 from watchdog.cli.demo.observer import now_ns
 
 GRACEFUL = {" no bgp default": " bgp graceful-restart\n no bgp default"}
@@ -49,7 +50,11 @@ def test_the_routes_follow_a_switchover_and_a_drill_without_any_alarm(network) -
     assert all(f"port 80 at {vip}" in drill.stdout for vip in VIPS)
     assert "port 179" not in drill.stdout
     assert "routers that are not between the nodes" in drill.stdout
-    cluster.wait("no problem", lambda: not any(problems(cluster, x) for x in cluster.names), 15)
+    try:
+        cluster.wait("no problem", lambda: not any(problems(cluster, x) for x in cluster.names), 15)
+    except TooLateError as error:
+        error.add_note(f"{new} reports {problems(cluster, new)}")
+        raise
     assert not any("probe_failed" in cluster.log(name) for name in cluster.names)
 
 

@@ -165,3 +165,27 @@ def test_a_route_that_cannot_be_added_is_reported_on_every_node_and_moves_nothin
             lambda: "route_missing" not in str(cluster.status(leader)["failover"]),
             20,
         )
+
+
+@pytest.mark.parametrize("end", ["stop", "guardian", "all"])
+def test_an_ipv6_vip_on_loopback_leaves_no_route_that_hides_its_next_holder(end):
+    vips = {"host": "fd00:100::1/128", "subnet": "fd00:200::1/64"}
+    text = "".join(f'[vip.{k}]\naddress = "{v}"\ninterface = "lo"\n' for k, v in vips.items())
+    with run_cluster(1, start=False, vips=(), watched=(VIP,), tables=text) as cluster:
+        (name,) = cluster.names
+        ip(cluster, name, "address add fd00:200::2/64 dev lo")
+        before = ip(cluster, name, "-6 route")
+        cluster.start(name)
+        cluster.wait("the VIPs", lambda: ip(cluster, name, "-6 route").count(" 100000") == 2, 20)
+        if end == "stop":
+            assert cluster.stop(name) == 0
+        else:
+            cluster.kill(name, end)
+        if end == "all":
+            daemon = cluster.cluster.running[name]
+            cluster.wait("its exit", lambda: daemon.exit_code is not None, 10)
+            for address in vips.values():  # as their lifetime would
+                ip(cluster, name, f"address del {address} dev lo")
+            edit(cluster, name, tables=text + '[check.no]\ncommand = ["/bin/false"]\n')
+            cluster.start(name)
+        cluster.wait("no route of a VIP", lambda: ip(cluster, name, "-6 route") == before, 10)

@@ -1,7 +1,7 @@
 """Adds and removes the routes that belong to the VIPs, over rtnetlink (rtnetlink(7)).
 
 No other route is ever changed. NLM_F_REPLACE is not used, and each request carries quorumdog's own
-protocol number, so the kernel matches a removal only against routes that quorumdog added.
+protocol number or subnet metric, so the kernel matches a removal only against a VIP's routes.
 
 An IPv4 route is inserted before others with the same destination and metric, which apply again once
 it is removed. IPv6 has no such order: the kernel would merge the two into a multipath route, or
@@ -20,7 +20,13 @@ from collections.abc import Iterator
 from functools import lru_cache
 from typing import Final, NamedTuple
 
-from watchdog.guardian.network.addresses import AddressSocket, family_of, pack_ip
+from watchdog.guardian.network.addresses import (
+    SUBNET_METRIC,
+    Address,
+    AddressSocket,
+    family_of,
+    pack_ip,
+)
 from watchdog.plan.model import NextHop, RoutePlan, VipPlan
 from watchdog.system import netlink
 from watchdog.system.netlink import (
@@ -42,6 +48,8 @@ RTM_F_FIB_MATCH: Final = 0x2000
 """The flag that makes a route lookup return the matching entry of the routing table, as `ip route
 get fibmatch` does."""
 IFF_UP: Final = 0x1
+RTPROT_KERNEL: Final = 2
+LOOPBACK_INDEX: Final = 1
 
 _HEADER: Final = struct.Struct("=BBxxxBBBI")
 """rtmsg: family, prefix length, protocol, scope, type, flags."""
@@ -226,6 +234,20 @@ def dictates_source(address: str, interface: str, source: bytes) -> bool:
         and match.protocol == VIP_PROTOCOL
         and match.attributes.get(RTA_PREFSRC) == source
     )
+
+
+def remove_subnet_route(kernel: AddressSocket, vip: Address) -> None:
+    """Remove the route that an IPv6 VIP leaves on `lo`, where it would hide the next holder.
+
+    The kernel keeps the subnet route of an address that had a lifetime. It expires on every other
+    interface. `noprefixroute` is no remedy, because routing daemons may then ignore the VIP.
+    """
+    if (vip.family, vip.interface) != (socket.AF_INET6, LOOPBACK_INDEX):
+        return
+    body = _HEADER.pack(vip.family, vip.prefix, RTPROT_KERNEL, 0, 0, 0)
+    body += attribute(RTA_DST, vip.packed) + attribute(RTA_OIF, _U32.pack(vip.interface))
+    with contextlib.suppress(OSError):
+        kernel.execute(RTM_DELROUTE, 0, body + attribute(RTA_PRIORITY, _U32.pack(SUBNET_METRIC)))
 
 
 def _look_up(kernel: AddressSocket, address: str, interface: int = 0) -> _Match | None:

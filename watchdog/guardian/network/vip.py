@@ -33,7 +33,7 @@ from watchdog.guardian.network.link import (
     source_for,
     why_ipv6_is_off,
 )
-from watchdog.guardian.network.routes import IFF_UP
+from watchdog.guardian.network.routes import IFF_UP, remove_subnet_route
 from watchdog.guardian.rules.actions import VipsAdded, VipsSwitched
 from watchdog.log.line import abridged
 from watchdog.plan.model import VipPlan
@@ -371,7 +371,10 @@ class VipSet:
         kernel rebuild the routes of all others.
         """
         kept: set[int] = set()
-        return [why for address in reversed(addresses) if (why := self._remove_one(address, kept))]
+        errors = [why for one in reversed(addresses) if (why := self._remove_one(one, kept))]
+        for address in addresses:
+            remove_subnet_route(self._kernel, address)
+        return errors
 
     def _remove_one(self, address: Address, kept: set[int]) -> str:
         self._keep_others(address, kept)

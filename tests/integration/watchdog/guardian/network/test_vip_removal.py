@@ -7,7 +7,7 @@ from typing import cast
 
 import pytest
 
-from watchdog.guardian.network import addresses, vip
+from watchdog.guardian.network import addresses, routes, vip
 from watchdog.guardian.network.addresses import Address, AddressSocket
 from watchdog.guardian.network.vip import VipSet
 from watchdog.plan.model import VipPlan
@@ -42,7 +42,7 @@ class FakeKernel:
             self.asked.append("DEL")
             code = self._delete(addresses.parse_address(message.body))
             self._answer = _message(netlink.NLMSG_ERROR, message.seq, struct.pack("=i", -code))
-        elif message.kind == netlink.RTM_SETLINK:
+        elif message.kind in (netlink.RTM_SETLINK, routes.RTM_DELROUTE):
             self._answer = _message(netlink.NLMSG_ERROR, message.seq, struct.pack("=i", 0))
         else:
             self.asked.append("LIST")
