@@ -35,7 +35,7 @@ def split_remedy(message: str) -> tuple[str, str]:
 
 def split_runner_failure(failure: str) -> tuple[str, str]:
     """Split "cannot ...: CAUSE; REMEDY", or "db on b ... (CAUSE; REMEDY)", which may be cut."""
-    if local := re.fullmatch(r"(cannot [^()]*); ((?:check|set|see|remove|give) .*)", failure):
+    if local := re.fullmatch(r"(cannot [^()]*); ((?:check|set|see|move|remove|give) .*)", failure):
         return local[1], local[2]
     quoted = re.findall(_REPLICA_REMEDY, failure)
     remedies = (f"on {node}, {remedy}" for _, node, remedy, end in quoted if end)

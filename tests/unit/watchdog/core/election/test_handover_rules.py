@@ -258,6 +258,7 @@ def test_the_refusal_of_an_older_keeper_keeps_its_remedy():
         ("db on b is behind (errant; save th", "db on b is behind (errant)", ""),
         ("cannot block the writes of db: no login; check X", "db: no login", "check X"),
         ("cannot block the writes of db: timeout; try restarting transaction", "transaction", ""),
+        ("cannot block the writes of db: uid 1; move the file", "db: uid 1", "move the file"),
         ("b can no longer take over db; db on b is behind", "db; db on b is behind", ""),
     ],
 )
