@@ -241,6 +241,7 @@ def remove_subnet_route(kernel: AddressSocket, vip: Address) -> None:
 
     The kernel keeps the subnet route of an address that had a lifetime. It expires on every other
     interface. `noprefixroute` is no remedy, because routing daemons may then ignore the VIP.
+    Another VIP in the subnet is served without the route, and its next renewal restores it.
     """
     if (vip.family, vip.interface) != (socket.AF_INET6, LOOPBACK_INDEX):
         return
