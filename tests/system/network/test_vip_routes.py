@@ -184,8 +184,7 @@ def test_an_ipv6_vip_on_loopback_leaves_no_route_that_hides_its_next_holder(end)
         if end == "all":
             daemon = cluster.cluster.running[name]
             cluster.wait("its exit", lambda: daemon.exit_code is not None, 10)
-            for address in vips.values():  # as their lifetime would
-                ip(cluster, name, f"address del {address} dev lo")
+            cluster.wait("the expiry", lambda: not ip(cluster, name, "addr show lo dynamic"), 20)
             edit(cluster, name, tables=text + '[check.no]\ncommand = ["/bin/false"]\n')
             cluster.start(name)
         cluster.wait("no route of a VIP", lambda: ip(cluster, name, "-6 route") == before, 10)
