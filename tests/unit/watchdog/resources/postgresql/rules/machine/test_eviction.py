@@ -83,6 +83,7 @@ def test_a_consent_lapses_with_time_and_when_the_primary_recovers():
     ("changes", "may_lose"),
     lagging=({}, RECORD),
     no_need=({"lag_max": None}, None),
+    forced_without_accepting_loss=({"eviction": FORCED}, None),
     primary_unreachable=({"a": None}, None),
     keeper_down=({"a": {"published": KEEPER_DOWN}}, None),
     restored=({"a": {"is_restored": True}}, None),
@@ -94,7 +95,13 @@ def test_a_consent_covers_only_the_commits_of_the_killed_primary(changes, may_lo
     assert told(vary(state, **changes)).standby.may_lose == may_lose
 
 
-@cases(("server", "left_s"), hung=(HUNG, 25), busy=(BUSY, 0), healthy=(PRIMARY, None))
+@cases(
+    ("server", "left_s"),
+    hung=(HUNG, 25),
+    busy=(BUSY, 0),
+    healthy=(PRIMARY, None),
+    waits_for_its_disk=(HUNG._replace(disk=STALLED), None),
+)
 def test_status_learns_when_the_failover_is_due(server, left_s):
     assert report.given_up_in_s(polled(leader(), server), NOW + 1000) == left_s
 

@@ -236,6 +236,10 @@ def test_an_old_minor_release_is_awaited_until_its_first_commits_are_replicated(
     assert bool(stored_after(leader(policy=SYNCHRONOUS), polls).earlier) == is_awaited
 
 
+def test_a_standby_has_no_first_commits_to_await():
+    assert not start_window.lists(standby().view, STARTED._replace(role=ServerRole.STANDBY))
+
+
 @cases(
     ("changes", "is_effective"),
     same_checkpointer=({}, True),

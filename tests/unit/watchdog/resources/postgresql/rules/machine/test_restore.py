@@ -118,6 +118,7 @@ def told(state):
     alone_in_a_pair=(TAKEN_OVER, True),
     bound_by_a_promise=(vary(TAKEN_OVER, stored={"promise_ms": 7000}), False),
     commits_have_waited=(vary(TAKEN_OVER, stored={"policy": CommitPolicy("b", waits=True)}), False),
+    asynchronous_commits=(vary(TAKEN_OVER, stored={"policy": CommitPolicy(waits=False)}), True),
     not_alone=(vary(TAKEN_OVER, stored={"is_alone": False}), False),
     switchover_of_a_pair=(vary(TAKEN_OVER, b=successor(1)), False),
     both_sides_took_over=(vary(BOTH_SIDES, declared_off=("b", "c")), True),
