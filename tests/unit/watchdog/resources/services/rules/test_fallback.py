@@ -165,3 +165,10 @@ def test_only_a_primary_with_the_lease_is_changed(change):
 
 def test_a_fallback_is_not_reported_as_an_unsafe_setting():
     assert durability.unsafe_settings(PLAN, {"rpl_semi_sync_master_enabled": "OFF"}) == []
+
+
+def test_a_server_that_has_been_demoted_gets_no_command():
+    known = facts()
+    demoted = known._replace(service=known.service._replace(phase=phases.Running("")))
+    assert fallback.command(Fallback(Excluding()), known, is_binding=True) is not None
+    assert fallback.command(Fallback(Excluding()), demoted, is_binding=True) is None

@@ -44,6 +44,12 @@ def test_an_ocf_instance_judges_a_builtin_peer_by_its_position(position, verdict
     assert first(live(), other, service=service, epoch=3).decisions["db"].verdict is verdict
 
 
+def test_one_builtin_peer_is_enough_to_ignore_all_scores():
+    builtin = sending(peer("b", live()), builtin=("db",))
+    state = first(live(), builtin, peer("c", live(score=100)), service=local(MYSQL))
+    assert state.choices["db"].ignores_scores
+
+
 def test_mariadb_keeps_a_commit_that_only_a_restarted_replica_has_confirmed():
     def why(other, plan=MYSQL):
         return cause(decided(choice(live(G, at(8)), other, plan=plan, ignores_scores=True)).why)
@@ -74,6 +80,24 @@ def test_a_replica_that_has_lost_its_relay_log_does_not_replace_the_restarted_pr
     assert why(restarted(G, at(5)), at(9), EARLIER) == "RELAY_LOG_LOST"
     assert not why(restarted(G, at(5), ended=G, end=5), at(9), EARLIER)
     assert not why(live(G, at(5)), at(9))
+
+
+def test_a_restarted_replica_waits_only_for_a_primary_of_its_own_promotion():
+    def why(generation):
+        found = mariadb(restarted(G, at(5)), restarted(generation, at(9), is_source=True))
+        return cause(wait(found._replace(record=ServiceRecord(generation, 1, 0, "b", ("a",)))))
+
+    assert why(G) == "OLDER_DATA"
+    assert not why(EARLIER)
+
+
+def test_a_primary_that_has_returned_empty_does_not_stand_in_for_an_absent_replica():
+    def why(sample):
+        former = restarted(G, sample, is_source=True)
+        return cause(wait(mariadb(live(G, at(8)), former, absent="c")))
+
+    assert why(at(0, is_empty=True)) == "NODES_ABSENT"
+    assert not why(at(8))
 
 
 def test_mariadb_needs_the_position_of_the_primary_or_of_all_other_servers():
