@@ -20,6 +20,7 @@ from tests.unit.watchdog.core.support import (
 )
 from watchdog.conditions.alarms import AlarmName
 from watchdog.core.effects import BLOCKED
+from watchdog.core.members.membership import Membership
 from watchdog.core.messages import StateReply, StateRequest
 
 
@@ -169,3 +170,14 @@ def test_a_configured_node_that_may_know_a_newer_list_blocks_the_recovery(config
     node = Recovering(file_entries=tuple(member.entry for member in members(configured)))
     node.reply("bc", amnesiac=True)
     assert node.votes is votes
+
+
+@pytest.mark.parametrize("is_changing", [False, True])
+def test_a_silent_member_blocks_the_recovery_only_during_a_change_of_voters(is_changing):
+    node = Recovering()
+    entries = node.parts.roster.membership.entries
+    node.parts.roster.use(Membership(0, 7, 1, entries, entries[:2] if is_changing else ()))
+    for ms in (20_000, 21_000, 22_000):  # any promise to the silent c has ended
+        node.tick(ms)
+        node.reply("b", ms, digest=node.parts.roster.digest)
+    assert node.votes is not is_changing

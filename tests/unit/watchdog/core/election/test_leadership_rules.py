@@ -285,6 +285,15 @@ def test_the_time_to_acquire_the_vips_restarts_when_an_obstacle_ends(event):
     ]
 
 
+@pytest.mark.parametrize(("wait_ns", "reason"), [(0, ReasonCode.NOT_ESCALATED), (SECOND, None)])
+def test_a_promotion_extends_the_time_to_acquire_the_vips(wait_ns, reason):
+    parts, leadership = leading(ready_wait_ns=wait_ns)
+    heartbeat(leadership, 10_400)
+    acknowledge(leadership)
+    parts.guardian.answered()
+    assert leadership.reason_to_resign(ready(10_500)) is reason
+
+
 def test_a_refused_request_extends_that_time_by_its_own_duration():
     _, leadership = leading("")
     leadership.granted("b", grant(), ready(100))

@@ -28,6 +28,7 @@ from watchdog.child.packets import (
 )
 from watchdog.conditions.alarms import AlarmName
 from watchdog.core.election.leadership import LeadershipPhase
+from watchdog.core.members.membership import Membership
 from watchdog.core.messages import (
     GONE_NO,
 )
@@ -470,3 +471,11 @@ def test_a_test_that_starts_long_after_the_last_probe_asks_only_the_gateway_at_f
     parts.out.drain()
     rule.probe_if_due(ready(600))
     assert not parts.out.drain()
+
+
+def test_a_pair_that_has_gained_a_third_member_keeps_no_veto():
+    parts, _, rule = build(GatewayReadiness)
+    parts.eligibility.gateway_error = "no gateway answers this node"
+    parts.roster.use(Membership(0, 7, 1, tuple(member.entry for member in members("abc"))))
+    rule.update_veto(READY)
+    assert not parts.eligibility.gateway_error

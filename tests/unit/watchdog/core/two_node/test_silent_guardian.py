@@ -2,8 +2,11 @@
 
 from dataclasses import replace
 
+from tests.unit.watchdog.core.parts import hear
+from tests.unit.watchdog.core.support import parts_of, ready, settings
 from tests.unit.watchdog.core.two_node.pair import pair_leader
 from watchdog.child.packets import Deescalate
+from watchdog.core.two_node.silent_guardian import POLLS_MAX, SilentGuardian
 from watchdog.status.reasons import Reason, ReasonCode
 from watchdog.timing.instant import SECOND
 
@@ -18,3 +21,14 @@ def test_a_teardown_may_take_as_long_as_the_timing_allows():
     assert not rig.parts.has_exited
     rig.advance(1000)
     assert rig.parts.has_exited
+
+
+def test_a_guardian_gets_one_second_for_each_poll_however_often_the_node_steps():
+    parts = parts_of(given=settings(names="ab", two_node="fence"))
+    parts.deciding_vote.mode = "fence"
+    watch, limit_ms = SilentGuardian(parts), POLLS_MAX * 1000
+    for ms in range(0, limit_ms + 1, 100):
+        assert not parts.has_exited
+        hear(parts, ms)
+        watch.tick(ready(ms), may_services_run=False)
+    assert parts.has_exited

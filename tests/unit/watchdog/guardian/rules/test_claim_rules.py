@@ -62,6 +62,14 @@ def test_a_record_is_not_durable_while_another_one_replaces_it():
     assert not epochs.is_durable
 
 
+def test_a_record_is_not_durable_after_its_write_has_failed():
+    epochs = Epochs(act.LedgerRecord(4, dirty=False))
+    epochs.expect(5)
+    epochs.save()
+    epochs.saved(ok=False)
+    assert not epochs.is_durable
+
+
 def test_a_repeated_claim_of_an_epoch_stored_in_advance_needs_no_write():
     epochs = Epochs(act.LedgerRecord(4, dirty=False))
     epochs.expect(5)

@@ -300,7 +300,9 @@ def test_pending_requests_are_bounded() -> None:
     rig.silent = {act.ProbeVips}
     for rid in range(ASKED_MAX):
         assert only(act.KillNode, rig.say(ProbeVip(rid, 60))) == []
-    assert len(only(act.KillNode, rig.say(ProbeVip(99, 60)))) == 1
+    actions = rig.say(ProbeVip(99, 60))
+    assert len(only(act.KillNode, actions)) == 1
+    assert not only(act.ProbeVips, actions)
 
 
 def test_notifications_pass_through() -> None:

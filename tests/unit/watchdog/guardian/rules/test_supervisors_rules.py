@@ -121,3 +121,12 @@ def test_a_process_whose_start_outlasts_the_stop_timeout_is_still_killed():
     assert poll(node, 10_000) == []
     node.on_started(at(10_000))
     assert only(act.KillNode, poll(node, 10_000))
+
+
+def test_a_late_request_of_an_exited_process_does_not_prolong_the_shutdown():
+    node = running()
+    node.stop(at(0))
+    node.on_exited(at(1), 0)
+    before = node.dues
+    node.on_still_voting(at(2))
+    assert node.dues == before

@@ -25,6 +25,7 @@ from watchdog.config.timing import PROFILES, WATCHDOG_MARGIN_MS, timing_for
 from watchdog.guardian.rules import actions as act
 from watchdog.guardian.rules.claim import ClaimPhase
 from watchdog.guardian.rules.policy import watchdog_slew_ns
+from watchdog.guardian.rules.teardown import Backstops
 from watchdog.timing.instant import MS
 
 T_HW_MS = 1200
@@ -359,3 +360,9 @@ def test_other_teardown_reasons_are_not_attributed_to_scheduling_delays() -> Non
     rig = Rig(policy(**VIP_ONLY)).start().on()
     rig.feed(act.TimerLate(60, 60))
     assert sent(rig.feed(act.VipsAdded(False, "no such interface"))) == [Off(1, "vip_failed")]
+
+
+@pytest.mark.parametrize(("self_fence", "is_closed"), [("off", True), ("watchdog", False)])
+def test_a_failed_hook_leaves_the_watchdog_armed_only_with_self_fence(self_fence, is_closed):
+    backstops = Backstops(policy(watchdog_ns=10_000 * MS, self_fence=self_fence))
+    assert bool(only(act.CloseWatchdog, backstops.disarm(is_hook_failed=True))) == is_closed

@@ -96,6 +96,14 @@ def test_a_ticket_added_in_advance_ends_with_the_lease_or_the_tables(event):
     assert only(act.OpenTicket, gate.open_round(1, 2, at(200)))
 
 
+def test_the_reply_to_an_earlier_renewal_confirms_no_ticket_added_in_advance():
+    gate = gate_with_lease()
+    gate.arm(CLAIM)
+    gate.arm(CLAIM)
+    gate.on_answered(at(0), ok=True)
+    assert only(act.OpenTicket, gate.open_round(1, 2, at(200)))
+
+
 def test_no_ticket_is_added_in_advance_for_a_round_that_is_already_open():
     gate = gate_with_lease()
     gate.open_round(1, 2, at(200))

@@ -1,0 +1,34 @@
+"""A member tells a candidate about the unconfirmed stops that the candidate must await."""
+
+import pytest
+
+from tests.unit.watchdog.core.parts import hear
+from tests.unit.watchdog.core.support import fit_parts, ready
+from watchdog.child.resource_api import RESTART_MS
+from watchdog.core.election.relay import stops_to_relay, would_miss_unconfirmed_stop
+
+
+def roster_while_c_stops(**fields):
+    parts = fit_parts()
+    hear(parts, peer="b", unreachable=("c",))
+    hear(parts, peer="c", unstopped=True, **fields)
+    return parts.roster
+
+
+@pytest.mark.parametrize(
+    ("candidate", "stops"), [("b", ("c",)), ("c", ()), ("a", ()), (None, ())], ids=str
+)
+def test_only_another_peer_is_told_of_a_stop(candidate, stops):
+    assert stops_to_relay(candidate, roster_while_c_stops(), ready(0)) == stops
+
+
+def test_a_candidate_that_cannot_hear_the_stop_gets_no_vote():
+    assert would_miss_unconfirmed_stop("b", roster_while_c_stops(), ready(0))
+
+
+@pytest.mark.parametrize(
+    ("unreachable", "ms", "stops"),
+    [(("b",), RESTART_MS - 1, ("c",)), (("b",), RESTART_MS, ()), ((), RESTART_MS - 1, ())],
+)
+def test_a_silent_node_is_awaited_only_briefly_and_if_it_was_cut_off(unreachable, ms, stops):
+    assert stops_to_relay("b", roster_while_c_stops(unreachable=unreachable), ready(ms)) == stops
