@@ -1,6 +1,7 @@
 """Three systemd machines that run a replicated database as a service, with its clients."""
 
 import json
+import math
 import os
 import re
 import time
@@ -127,7 +128,9 @@ class ServiceCluster:
             time.sleep(0.3)
             return None
         self._has_failures = any(row["fail_count"] for row in rows.values())
-        if self.database.has_fallback and status["failover"]["state"] != "ready":
+        # In these setups, a fault before a replica is verified may wait for an operator.
+        needs_replica = self.database.has_fallback or math.isinf(self.database.unsynced_s)
+        if needs_replica and status["failover"]["state"] != "ready":
             self.obstacle = f"no failover is possible: {status['failover']}"
             self.reset_fail_counts(leader)
             time.sleep(0.3)
