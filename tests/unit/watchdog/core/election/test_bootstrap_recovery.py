@@ -173,7 +173,7 @@ def test_a_configured_node_that_may_know_a_newer_list_blocks_the_recovery(config
 
 
 @pytest.mark.parametrize("is_changing", [False, True])
-def test_a_silent_member_blocks_the_recovery_only_during_a_change_of_voters(is_changing):
+def test_a_silent_member_blocks_the_recovery_during_a_change_of_voters(is_changing):
     node = Recovering()
     entries = node.parts.roster.membership.entries
     node.parts.roster.use(Membership(0, 7, 1, entries, entries[:2] if is_changing else ()))

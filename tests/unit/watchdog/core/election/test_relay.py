@@ -22,8 +22,12 @@ def test_only_another_peer_is_told_of_a_stop(candidate, stops):
     assert stops_to_relay(candidate, roster_while_c_stops(), ready(0)) == stops
 
 
-def test_a_candidate_that_cannot_hear_the_stop_gets_no_vote():
-    assert would_miss_unconfirmed_stop("b", roster_while_c_stops(), ready(0))
+@pytest.mark.parametrize(("unreachable", "would_miss"), [(("c",), True), ((), False)])
+def test_a_candidate_would_miss_the_stop_of_a_node_that_it_cannot_hear(unreachable, would_miss):
+    parts = fit_parts()
+    hear(parts, peer="b", unreachable=unreachable)
+    hear(parts, peer="c", unstopped=True)
+    assert would_miss_unconfirmed_stop("b", parts.roster, ready(0)) is would_miss
 
 
 @pytest.mark.parametrize(

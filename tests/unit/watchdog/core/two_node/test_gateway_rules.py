@@ -475,7 +475,13 @@ def test_a_test_that_starts_long_after_the_last_probe_asks_only_the_gateway_at_f
 
 def test_a_pair_that_has_gained_a_third_member_keeps_no_veto():
     parts, _, rule = build(GatewayReadiness)
-    parts.eligibility.gateway_error = "no gateway answers this node"
+    parts.out.alarm(AlarmName.GATEWAY_SILENT, "raised")
+    for ms in (0, 1000):
+        hear(parts, ms)
+        rule.update_veto(ready(ms))
+    assert parts.eligibility.is_vetoed
+
     parts.roster.use(Membership(0, 7, 1, tuple(member.entry for member in members("abc"))))
-    rule.update_veto(READY)
-    assert not parts.eligibility.gateway_error
+    hear(parts, 1000)
+    rule.update_veto(ready(1000))
+    assert not parts.eligibility.is_vetoed

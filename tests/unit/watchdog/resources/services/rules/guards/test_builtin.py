@@ -82,7 +82,7 @@ def test_a_replica_that_has_lost_its_relay_log_does_not_replace_the_restarted_pr
     assert not why(live(G, at(5)), at(9))
 
 
-def test_a_restarted_replica_waits_only_for_a_primary_of_its_own_promotion():
+def test_a_restarted_replica_does_not_wait_for_a_primary_of_an_earlier_promotion():
     def why(generation):
         found = mariadb(restarted(G, at(5)), restarted(generation, at(9), is_source=True))
         return cause(wait(found._replace(record=ServiceRecord(generation, 1, 0, "b", ("a",)))))
