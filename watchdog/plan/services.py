@@ -123,6 +123,11 @@ class ServicePlan:
         return self.engine == "redis"
 
     @property
+    def uses_mysqld_safe(self) -> bool:
+        """True if the agent starts the server through a wrapper that restarts it after a crash."""
+        return self.kind == "ocf" and self.engine in ("mariadb", "mysql")
+
+    @property
     def excludes_replicas(self) -> bool:
         """True if the primary writes without a replica only once that cannot take over."""
         return self.is_drbd or self.synchronous_fallback

@@ -24,6 +24,7 @@ from watchdog.timing import clock
 
 START, STOP, LATE_STOP = AgentJob("start", 1), AgentJob("stop", 1), AgentJob("stop")
 DAEMON = "setsid sleep 600 > /dev/null 2>&1 & echo $! > pid"
+RESTARTING_MS = "watchdog.resources.services.worker.RESTARTING_MS"
 
 
 class Bench:
@@ -316,6 +317,67 @@ def test_a_promotable_server_that_is_replaced_at_once_has_failed(bench: Bench) -
             await died.wait()
 
     asyncio.run(work())
+
+
+def supervised(bench: Bench, engine: str, start: str = ":") -> str:
+    """Write an agent whose `stop` notes if the supervisor is still alive. Return its pid file.
+
+    A process that has SIGKILL pending can no longer answer the question of `stop`.
+    """
+    bench.file = bench.directory / engine
+    supervisor = "until [ -e question ]; do sleep 0.02; done; touch answer"
+    is_running = "[ -e /proc/$(cat supervisor)/exe ]"
+    bench.agent(
+        f"setsid sh -c '{supervisor}' > /dev/null 2>&1 & echo $! > supervisor; {DAEMON}; {start}",
+        f"touch question; while {is_running}; do sleep 0.02; done; kill $(cat pid); true",
+    )
+    return str(bench.directory / "pid")
+
+
+@pytest.mark.parametrize("where", ["promoted", "coordinator"])
+@pytest.mark.parametrize(
+    ("engine", "fault", "is_killed"),
+    [
+        ("mariadb", "crash", True),
+        ("mysql", "crash", True),
+        ("mysql", "earlier crash", False),
+        ("mysql", "none", False),
+        ("app", "crash", False),
+    ],
+)
+def test_mysqld_safe_is_killed_before_the_agents_stop_only_right_after_a_crash(
+    bench, monkeypatch, where, engine, fault, is_killed
+):
+    """MariaDB hangs if it gets SIGTERM during its start, and the agent then waits for minutes."""
+    pid_file = supervised(bench, engine)
+    monkeypatch.setattr(RESTARTING_MS, 0 if fault == "earlier crash" else 60_000)
+
+    async def work() -> str:
+        died = asyncio.Event()
+        async with asyncio.TaskGroup() as tasks, asyncio.timeout(30):
+            worker = bench.worker(tasks, lambda _: died.set(), where=where, pid_file=pid_file)
+            await worker.execute(START, is_up=False)
+            assert worker.pid
+            if fault != "none":
+                os.kill(worker.pid, 9)
+                await died.wait()
+            return (await worker.execute(STOP, is_up=fault == "none"))[0]
+
+    assert asyncio.run(work()) == "stopped"
+    assert (bench.directory / "answer").exists() != is_killed
+
+
+def test_mysqld_safe_is_killed_if_a_replica_crashes_during_its_start(bench, monkeypatch):
+    def wait_for_exit(pid):
+        (bench.directory / "watched").touch()
+        return running.wait_for_exit(pid)
+
+    monkeypatch.setattr("watchdog.resources.services.worker.wait_for_exit", wait_for_exit)
+    monkeypatch.setattr(RESTARTING_MS, 60_000)
+    crash = "until [ -e watched ]; do sleep 0.02; done; kill $(cat pid); sleep 20"
+    pid_file = supervised(bench, "mariadb", crash)
+    assert bench.run(START, STOP, where="promoted", pid_file=pid_file) == ["failed", "stopped"]
+    assert not (bench.directory / "answer").exists()
 
 
 def test_a_failed_probe_counts_as_a_stray_instance_until_the_stop(bench: Bench) -> None:

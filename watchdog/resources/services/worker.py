@@ -191,6 +191,9 @@ UNIT_SETTLE_MS: Final = 100_000
 """The longest wait for a unit to reach its new state after systemctl has returned. The unit's own
 timeouts cannot serve as the limit, because they may be infinite."""
 DEMOTE_RESTART_S: Final = 5.0
+RESTARTING_MS: Final = 2_000
+"""For this long after a crash, a server that mysqld_safe restarts is killed instead of stopped.
+Later it may have accepted writes."""
 PID_FILE_POLL_S: Final = 0.05
 EXIT_MS: Final = 30_000
 """How long a start waits for a killed server to free its memory, or for its disk to return."""
@@ -227,8 +230,10 @@ class ServiceWorker:
         """The one connection to a Redis or MariaDB, for a built-in agent and the watch."""
         self.agent = Agent(plan, context, self._run, driver_of(plan, self.client))
         self.tracker = ProcessTracker(
-            self.agent, groups, units, context.directory, log, tasks, died
+            self.agent, groups, units, context.directory, log, tasks, self._on_died
         )
+        self._died = died
+        self._crashed_ms: int | None = None
         self.outside = OutsideWatch(self.agent, log)
         self.failed_unit: UnitStatus | None = None
         """The status of the unit that has just died, until its log has been read."""
@@ -307,6 +312,10 @@ class ServiceWorker:
     def pid(self) -> int:
         """The service's main process; 0 if unknown."""
         return self.tracker.pid
+
+    def _on_died(self, why: str) -> None:
+        self._crashed_ms = clock.now_ms()
+        self._died(why)
 
     # --- actions
 
@@ -542,6 +551,7 @@ class ServiceWorker:
             async with asyncio.timeout(None) as limit:
                 return await self._change_role(job)
         except TimeoutError:
+            self._crashed_ms = clock.now_ms()
             return "failed", self._record_error(job.verb, f"its process {pid} has exited")
         finally:
             watching.cancel()
@@ -601,6 +611,7 @@ class ServiceWorker:
             if self.tracker.is_dying():  # the agent would wait for it
                 self.tracker.on_stopped()
                 return "stopped", ""
+        self._prevent_restart(cgroups)
         until_ms = clock.now_ms() + plan.stop_timeout_ms
         stop = await self.agent.stop()
         until_ms = self._settled_ms(until_ms)
@@ -632,6 +643,14 @@ class ServiceWorker:
                 return "stopped", ""
             left = f"monitor reports {found.text if found.is_hard else found.state}"
         return self._after_unconfirmed_stop(f"after SIGKILL, {left}; stop: {stop.text}")
+
+    def _prevent_restart(self, cgroups: list[str]) -> None:
+        """Kill mysqld_safe after a crash: the agent's SIGTERM can hang a starting server."""
+        crashed_ms, self._crashed_ms = self._crashed_ms, None
+        is_recent = crashed_ms is not None and clock.now_ms() - crashed_ms < RESTARTING_MS
+        if is_recent and self._plan.uses_mysqld_safe and self.tracker.kill(cgroups):
+            why = "stop: mysqld_safe is restarting it, so SIGTERM could hang it"
+            self._log.warning("service_killed", service=self._plan.name, why=why)
 
     def _after_unconfirmed_stop(self, why: str) -> Outcome:
         if self.tracker.is_dying():
