@@ -200,8 +200,13 @@ def test_a_rewind_outlasts_its_keeper_and_fetches_no_data_that_was_set_aside(mak
         wait("the rewind", begun.exists)
     assert "cancelled" in job.result()
     assert postmaster.find(data) is None
+    assert "pg_rewind" in (data / files.BACKUP_LABEL).read_text()
+    assert not (data / clone.SET_ASIDE).exists()
+    # The pg_rewind of version 13 writes WAL on the primary that it does not copy. A second rejoin
+    # cannot compare that WAL, so it must re-clone.
+    allowed = "copy" if (data / "PG_VERSION").read_text() == "13\n" else "rewind"
     with guardian(servers):
-        assert servers.work("rejoin", "a", "b", "rewind") == ""
+        assert servers.work("rejoin", "a", "b", allowed) == ""
     servers.wait("a", ROWS, "1 3")
     assert not (data / clone.SET_ASIDE).exists()
 

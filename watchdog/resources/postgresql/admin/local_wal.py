@@ -242,6 +242,8 @@ def _is_same_wal(wal: LocalWal, source: SourceServer, shared: TimelineSpan) -> b
     number = (end - 1) // wal.size
     if end <= shared.begin or wal.name_of(number) not in wal.segments:
         return None
+    if shared.timeline == source.timeline and end > source.position:
+        return False  # the primary has not written that far, and a fetch would wait for it
     theirs = source.read_wal(end, wal.size)
     if theirs is None:
         return None
