@@ -100,6 +100,17 @@ class SplitCluster:
 
         self.cluster.wait("alpha held", is_held, WAIT_S)
 
+    def wait_for_rivals_promotion(self):
+        """A promotion that alpha learns of only after a takeover cancels that takeover."""
+
+        def is_known():
+            segment = self.ask("beta", "select pg_walfile_name(pg_current_wal_lsn())")
+            return segment and f'"beta, timeline {int(segment[:8], 16)},' in self.cluster.log(
+                "alpha"
+            )
+
+        self.cluster.wait("the promotion of beta", is_known, WAIT_S)
+
     def keep_data_of_alpha(self):
         def is_offered():
             preview = quorumdog(self.cluster, "alpha", "takeover")
@@ -141,6 +152,7 @@ def test_a_primary_that_has_served_beside_its_successor_keeps_its_commits(has_wi
             site.wait_until_alone()
         site.restart_rival_and_heal()
         site.wait_until_held()
+        site.wait_for_rivals_promotion()
         site.keep_data_of_alpha()
 
 
@@ -187,4 +199,5 @@ def test_sides_that_have_left_each_other_out_merge_once_one_forgets_its_election
         site.cluster.start("beta")
         site.wait_until_held()
         site.wait_for_rows("beta", "1 2")
+        site.wait_for_rivals_promotion()
         site.keep_data_of_alpha()
