@@ -75,9 +75,9 @@ def _run_on(testbed: NemesisTestbed, trial: Trial, notice_s: float, result: Tria
                 it = Injection(testbed, leader, (name,), 0.0, random.Random(0))
                 injected.enter_context(fault.does(it))
                 to_restart += [name] if fault.needs_restart else []
-        if to_restart:
-            _judge_restarts(testbed, to_restart, notice_s, result)
-        if not result.reasons:
+        down = _judge_restarts(testbed, to_restart, notice_s, result) if to_restart else []
+        has_quorum = 2 * len(down) < len(testbed.names)  # else there is no coordinator to kill
+        if has_quorum and not result.reasons:
             _judge_failover(testbed, trial, notice_s, result)
         if result.reasons:
             result.log = "\n".join(testbed.logs(sizes))
@@ -93,14 +93,17 @@ def _victims(testbed: NemesisTestbed, leader: str, target: str) -> list[str]:
 
 def _judge_restarts(
     testbed: NemesisTestbed, names: list[str], notice_s: float, result: TrialResult
-) -> None:
+) -> list[str]:
+    """Restart these nodes, and return those that have not rejoined."""
+
     def is_reported() -> bool:
         return all(set(names) <= set(_suspects(one)) for one in _reports(testbed))
 
     result.noticed_s = _wait_for_alarm(testbed, is_reported, notice_s)
     result.predictions = _read_all(testbed)
-    rejoined = {name: _restart(testbed, name) for name in names}
+    rejoined = {name: _restart(testbed, name, result.leader) for name in names}
     result.verdict, result.reasons = verdict.judge_restarts(result.predictions, rejoined)
+    return [name for name in names if not rejoined[name]]
 
 
 def _judge_failover(
@@ -178,15 +181,18 @@ def _read(testbed: NemesisTestbed, name: str) -> Prediction | None:
     )
 
 
-def _restart(testbed: NemesisTestbed, name: str) -> bool:
-    """Restart a daemon, and return whether it rejoins the cluster."""
+def _restart(testbed: NemesisTestbed, name: str, leader: str) -> bool:
+    """Restart a daemon, and return whether it follows `leader` again.
+
+    Two nodes with the same wrong key elect a coordinator of their own.
+    """
     daemons = testbed.cluster.cluster
     daemons.stop(name)
     testbed.start(name)
 
     def has_rejoined() -> bool:
         body = daemons.status(name)
-        return bool(body and body["state"] == "STANDBY" and body["coordinator"])
+        return bool(body and body["state"] == "STANDBY" and body["coordinator"] == leader)
 
     def has_settled() -> bool:
         return daemons.running[name].exit_code is not None or has_rejoined()
