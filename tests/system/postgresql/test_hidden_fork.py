@@ -91,6 +91,7 @@ def test_a_backup_of_a_standby_is_compared_beyond_its_restartpoint(make_servers)
     servers.wait("b", ROWS, "2")
     servers.stop("b")  # this advances the minimum recovery point
     servers.start("b")
+    assert servers.work("adopt", "b") == ""  # a backup does not show where the binaries are
     backup = servers.data("b").with_name("backup")
     source = "-h", servers.address("b"), "-p", str(servers.port), "-U", "postgres"
     servers.run("pg_basebackup", *source, "-c", "fast", "-N", "-D", str(backup))
