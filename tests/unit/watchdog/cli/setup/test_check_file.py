@@ -243,6 +243,7 @@ def test_a_normal_user_sees_which_parts_were_not_checked() -> None:
         Path(file).chmod(0o644)
         (folder / "data").mkdir(mode=0o700)
         write_state(folder / "data")
+        check(file)  # this loads modules and codecs, which that user may be unable to read
         os.seteuid(65534)
         try:
             code, output = check(file, "--set", f"cluster.data_dir={folder}/data")
