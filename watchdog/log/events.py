@@ -277,7 +277,7 @@ _WorkloadWarning = Literal[
     "service_failed",
     # the most relevant log line of the service's unit: `text`
     "service_output",
-    # a stop failed, so the processes get SIGKILL
+    # the processes get SIGKILL, because a stop failed or could hang
     "service_killed",
     # zeros that a power failure left at the end of Redis's append-only file were removed
     "service_log_trimmed",
