@@ -26,7 +26,7 @@ import sys
 script, path, port, *accused = sys.argv[1:]
 monitor = {"__name__": "liar"}
 exec(open(script).read(), monitor)
-monitor["answers"] = lambda host, port: host not in accused
+monitor["answers"] = lambda host, *_: host not in accused
 monitor["main"](path, port)
 """
 _FOREVER_NS: Final = 1 << 62
