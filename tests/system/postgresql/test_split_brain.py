@@ -105,9 +105,8 @@ class SplitCluster:
 
         def is_known():
             segment = self.ask("beta", "select pg_walfile_name(pg_current_wal_lsn())")
-            return segment and f'"beta, timeline {int(segment[:8], 16)},' in self.cluster.log(
-                "alpha"
-            )
+            log = self.cluster.log("alpha")
+            return segment and f'"beta, timeline {int(segment[:8], 16)},' in log
 
         self.cluster.wait("the promotion of beta", is_known, WAIT_S)
 
