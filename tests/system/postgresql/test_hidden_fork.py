@@ -8,11 +8,17 @@ import pytest
 from tests.system.postgresql.servers import KILLED
 from tests.system.postgresql.test_admin import ROWS, diverged
 from tests.system.postgresql.test_rejoin import CRASH, put
-from watchdog.resources.postgresql import files
+from watchdog.resources.postgresql import files, postmaster, wal_files
 from watchdog.resources.postgresql.markers import STANDBY_SIGNAL
 from watchdog.resources.postgresql.rules.timelines import segment_name
 
 GET_AHEAD = "create table ahead as select generate_series(1, 20000)"
+FAILING_FETCH = """
+from watchdog.resources.postgresql.admin import commands, source
+def fail(*_):
+    raise commands.AdminError("No space left on device")
+source.SourceServer.read_wal = fail
+"""
 
 
 def rewind_without_a_start(servers):
@@ -121,3 +127,98 @@ def test_a_server_that_was_promoted_twice_is_not_rewound_without_a_comparison(
     if primary_is_ahead:
         servers.ask("b", "select pg_switch_wal(); checkpoint; " * 2)
     assert "have begun timeline 2" in servers.work("rejoin", "a", "b", rejoin="rewind")
+
+
+def stop_with_a_row_that_the_primary_then_loses(servers, how, last="select"):
+    """No disk probe has run on the standby, and a crash leaves `pg_control` before the row."""
+    servers.ask("a", "create table rows (n int)")
+    servers.copy()
+    servers.stop("a")
+    roll_back = snapshot(servers, "a")
+    servers.start("a")
+    servers.ask("a", "insert into rows values (1)")
+    servers.ask("a", last)
+    end = servers.ask("a", "select pg_current_wal_flush_lsn()")
+    servers.wait("b", f"select pg_last_wal_replay_lsn() >= '{end}'", "t")
+    servers.stop("b", how)
+    roll_back()
+
+
+@pytest.mark.parametrize("how", ["fast", "immediate"])
+@pytest.mark.parametrize("rows", [0, 3], ids=["behind", "ahead"])
+def test_a_standby_is_not_started_below_a_primary_that_has_lost_its_wal(make_servers, how, rows):
+    servers = make_servers("autovacuum = off", "-k")
+    stop_with_a_row_that_the_primary_then_loses(servers, how)
+    for number in range(rows):
+        servers.ask("a", f"insert into rows values ({number})")
+    assert "has WAL that the primary has lost" in servers.work("start", "b", "a")
+    assert "has lost" in servers.work("start", "b", "a", "rewind", FAILING_FETCH)
+    assert postmaster.find(servers.data("b")) is None
+
+
+def test_a_long_last_record_does_not_hide_lost_wal(make_servers):
+    servers = make_servers("autovacuum = off", "-k")
+    last = "select pg_logical_emit_message(false, 'x', repeat('y', 200000)); checkpoint"
+    stop_with_a_row_that_the_primary_then_loses(servers, "immediate", last)
+    assert "has WAL that the primary has lost" in servers.work("start", "b", "a")
+
+
+def test_a_crashed_standby_is_recloned_when_it_rejoins_a_restored_primary(make_servers):
+    servers = make_servers("autovacuum = off", "-k")
+    stop_with_a_row_that_the_primary_then_loses(servers, "immediate")
+    for number in (2, 3):
+        servers.ask("a", f"insert into rows values ({number})")
+    assert servers.work("rejoin", "b", "a") == ""
+    servers.wait("b", ROWS, "2 3")
+
+
+def test_records_of_an_abandoned_timeline_in_a_recycled_segment_are_not_a_fork(make_servers):
+    """A promotion renames such a segment, sometimes to the same number, and pg_rewind copies it."""
+    servers = make_servers("wal_keep_size = 256MB", "-k")
+    servers.copy()
+    servers.stop("b")
+    servers.ask("a", "select pg_switch_wal(); create table t (); select pg_switch_wal()")
+    servers.ask("a", GET_AHEAD)
+    servers.stop("a")
+    abandoned = wal_files.last_segment(servers.data("a") / "pg_wal").file
+    stale = servers.folder / f"00000002{abandoned.name[8:]}"
+    subprocess.run(["cp", "-a", abandoned, stale], check=True)
+    servers.start("b")
+    servers.ask("b", "select pg_promote(); checkpoint")
+    assert servers.work("rejoin", "a", "b") == ""
+    servers.wait("b", "select state from pg_stat_replication", "streaming")
+    servers.stop("a")
+    stale.rename(servers.data("a") / "pg_wal" / stale.name)
+    assert servers.work("start", "a", "b") == ""
+
+
+@pytest.mark.parametrize("damage", [b"\0", b"\xaa"], ids=["zeros", "recycled"])
+def test_a_hole_in_the_last_wal_of_a_standby_is_not_a_fork(make_servers, damage):
+    """A power loss may keep later sectors of WAL that was not flushed."""
+    servers = make_servers("autovacuum = off", "-k")
+    servers.ask("a", "create table rows (n int)")
+    servers.copy()
+    servers.ask("a", "insert into rows select generate_series(1, 500)")
+    servers.wait("b", "select count(*) from rows", "500")
+    servers.stop("b", "immediate")
+    last = wal_files.last_segment(servers.data("b") / "pg_wal")
+    with last.file.open("r+b") as segment:
+        segment.seek(last.last_page() - last.begin - 1024)
+        segment.write(damage * 512)
+    servers.ask("a", "insert into rows values (0)")
+    assert servers.work("start", "b", "a") == ""
+    servers.wait("b", "select count(*) from rows", "501")
+
+
+@pytest.mark.parametrize("obstacle", ["removed", "failing"])
+def test_a_standby_starts_if_the_primarys_wal_cannot_be_fetched(make_servers, obstacle):
+    servers = make_servers("wal_keep_size = 0", "-k")
+    servers.copy()
+    servers.stop("b")
+    patch = FAILING_FETCH if obstacle == "failing" else ""
+    if obstacle == "removed":
+        servers.ask(
+            "a", "create table t (); drop table t; select pg_switch_wal(); checkpoint; " * 3
+        )
+    assert servers.work("start", "b", "a", "rewind", patch) == ""
+    assert postmaster.find(servers.data("b"))

@@ -67,7 +67,7 @@ def test_it_is_barred_permanently_once_its_wal_is_overwritten(servers, how):
     for number in (2, 3, 4):
         servers.ask("a", f"insert into rows values ({number})")
     if how:
-        assert servers.work("start", "b", "a") == ""
+        servers.start("b")
     wait("the new WAL", lambda: tail.is_overwritten(wal))
     assert OVERWRITTEN in fault(servers, "b")
     wait("the damage mark", lambda: probe(servers, "b") != tail)

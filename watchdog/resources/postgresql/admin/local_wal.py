@@ -84,15 +84,20 @@ class LocalWal:
         """Return the name of the file that replay reads for segment `number`."""
         return timelines.segment_name_in(self.lineage, number, self.size)
 
-    def has_record_from(self, position: int) -> bool:
-        """True if a valid record begins at or after `position`. A recycled segment has none."""
+    def segments_from(self, position: int) -> tuple[str, str]:
+        """Return the file with `position`, and the last one that follows it without a gap."""
         number = position // self.size
         first = last = self.name_of(number)
-        if first not in self.segments:
-            return False
         timeline = int(first[:8], 16)
         while (name := timelines.segment_name(timeline, number + 1, self.size)) in self.segments:
             last, number = name, number + 1
+        return first, last
+
+    def has_record_from(self, position: int) -> bool:
+        """True if a valid record begins at or after `position`. A recycled segment has none."""
+        first, last = self.segments_from(position)
+        if first not in self.segments:
+            return False
         where = "-p", str(self.directory), "-s", text_of(position), "-n", "1", first, last
         try:
             output = self._instance.run("pg_waldump", *where)
@@ -236,12 +241,12 @@ def divergence(wal: LocalWal, source: SourceServer) -> RebuildCause | None:
     if shared.end is None:
         if position <= source.position:
             return None
-        return _same_number(shared.timeline, shared.begin or source.position)
+        return same_number(shared.timeline, shared.begin or source.position)
     is_ancestor = shared.timeline == wal.timeline
     if is_ancestor and position <= shared.end and not wal.has_record_from(shared.end):
         return None
     if wal.timeline == source.timeline:
-        return _same_number(wal.timeline, shared.end)._replace(is_within_timeline=False)
+        return same_number(wal.timeline, shared.end)._replace(is_within_timeline=False)
     text = f"its WAL diverged from the primary's at {text_of(shared.end)}"
     return RebuildCause(text, shared.end, is_rewindable=True)
 
@@ -258,7 +263,7 @@ def hidden_fork(wal: LocalWal, source: SourceServer, *, was_promoted: bool) -> R
     is_same = _is_same_wal(wal, source, shared)
     needs_proof = was_promoted and shared.timeline > 1
     if is_same is False or (is_same is None and needs_proof):
-        return _same_number(shared.timeline, shared.begin)
+        return same_number(shared.timeline, shared.begin)
     return None
 
 
@@ -282,7 +287,7 @@ def _is_same_wal(wal: LocalWal, source: SourceServer, shared: TimelineSpan) -> b
     return ours[begin : len(theirs)] == theirs[begin:]
 
 
-def _same_number(timeline: int, position: int) -> RebuildCause:
+def same_number(timeline: int, position: int) -> RebuildCause:
     text = f"both servers have begun timeline {timeline} independently, which pg_rewind cannot undo"
     return RebuildCause(text, position, is_within_timeline=True)
 

@@ -31,6 +31,7 @@ from watchdog.resources.postgresql.admin import (
     completeness,
     durable,
     kept_files,
+    last_wal,
     lifecycle,
     local_wal,
     permit,
@@ -398,9 +399,10 @@ class StandbyStarter:
         if why := self._damage():
             self._replace_damaged(why)
             return
-        wal, source = self._replayable_wal(), self._source()
+        wal = self._replayable_wal()
+        last, source = last_wal.find(instance, wal), self._source()
         cause = local_wal.hidden_fork(wal, source, was_promoted=True)
-        cause = cause or local_wal.divergence(wal, source)
+        cause = cause or local_wal.divergence(wal, source) or self._lost_wal(wal, source, last)
         has_written = (
             wal.control.state == IN_PRODUCTION and not (instance.data / BACKUP_LABEL).exists()
         )
@@ -479,17 +481,18 @@ class StandbyStarter:
             raise AdminError("its data is incomplete, or is being restored; finish the restore")
         permit.require()
         lifecycle.mark_standby(self._instance.data)
-        wal, source = self._replayable_wal(), None
+        wal, source, last = self._replayable_wal(), None, None
         is_backup = (self._instance.data / BACKUP_LABEL).exists()
         if wal.control.was_primary and not is_backup:
             self._forget_recovery_target()
         if self._primary:
+            last = last_wal.find(self._instance, wal)
             with suppress(AdminError):  # a failover may need this server's WAL
                 source = self._source()
         if source is None:
             self.launch(wal.timeline)
             return
-        cause = local_wal.divergence(wal, source)
+        cause = local_wal.divergence(wal, source) or self._lost_wal(wal, source, last)
         if cause is not None and cause.is_rewindable:
             cause = local_wal.hidden_fork(wal, source, was_promoted=False) or cause
         if cause is not None:
@@ -530,10 +533,21 @@ class StandbyStarter:
             self._point()  # the keeper cannot do this while the server refuses connections
             os.kill(server.pid, signal.SIGHUP)
 
-    def _require_no_rollback(self, wal: LocalWal, cause: RebuildCause) -> None:
+    def _lost_wal(
+        self, wal: LocalWal, source: SourceServer, last: range | None
+    ) -> RebuildCause | None:
+        """Return a cause if the primary lacks the last WAL. Only proof lifts an earlier refusal."""
+        is_kept = last_wal.is_kept(wal, source, last)
+        if is_kept is None:
+            self._require_no_rollback(wal, None)
+        if last is None or is_kept is not False:
+            return None
+        return local_wal.same_number(wal.timeline, last.start)
+
+    def _require_no_rollback(self, wal: LocalWal, cause: RebuildCause | None) -> None:
         """Refuse a rebuild that no failover explains, as after a snapshot of the primary."""
         mark = self._instance.data / AHEAD.format(wal.timeline)
-        if cause.is_within_timeline:
+        if cause is not None and cause.is_within_timeline:
             durable.write(mark, "")
         if mark.exists():
             raise AdminError(

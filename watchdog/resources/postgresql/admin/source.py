@@ -168,7 +168,7 @@ class SourceServer:
         """Return the name of the primary's file for segment `number`."""
         return timelines.segment_name_in(self.lineage, number, size)
 
-    def read_wal(self, end: int, size: int) -> bytes | None:
+    def read_wal(self, end: int, size: int, limit_s: float = commands.LIMIT_S) -> bytes | None:
         """Fetch the primary's WAL from the start of a segment up to the position `end`.
 
         Return None if the primary has removed the segment. Raises AdminError. The fetch uses
@@ -188,7 +188,9 @@ class SourceServer:
             args = ["-D", scratch, "-E", text_of(end - 1), "--no-loop", "--no-sync"]
             args += ["-w", "-d", self.login.base_backup]
             try:
-                self._instance.run("pg_receivewal", *args, extra=self.login.environment)
+                self._instance.run(
+                    "pg_receivewal", *args, extra=self.login.environment, limit_s=limit_s
+                )
             except ExitStatusError as error:
                 # In every locale, the error has a removed segment's bare name, but other files'
                 # paths.
