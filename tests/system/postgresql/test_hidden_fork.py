@@ -7,16 +7,22 @@ import pytest
 
 from tests.system.postgresql.servers import KILLED
 from tests.system.postgresql.test_admin import ROWS, diverged
+from tests.system.postgresql.test_clone import clone, refusal
 from tests.system.postgresql.test_rejoin import CRASH, put
 from watchdog.resources.postgresql import files, postmaster, wal_files
 from watchdog.resources.postgresql.markers import STANDBY_SIGNAL
 from watchdog.resources.postgresql.rules.timelines import segment_name
 
 GET_AHEAD = "create table ahead as select generate_series(1, 20000)"
+LONG_RECORD = "select pg_logical_emit_message(true, 'x', repeat('y', 200000))"
+SWITCH = "select pg_switch_wal()"
 FAILING_FETCH = """
 from watchdog.resources.postgresql.admin import commands, source
-def fail(*_):
-    raise commands.AdminError("No space left on device")
+read_wal = source.SourceServer.read_wal
+def fail(server, end, size, limit_s=None):
+    if limit_s:
+        raise commands.AdminError("pg_receivewal did not finish in time")
+    return read_wal(server, end, size)
 source.SourceServer.read_wal = fail
 """
 
@@ -129,6 +135,12 @@ def test_a_server_that_was_promoted_twice_is_not_rewound_without_a_comparison(
     assert "have begun timeline 2" in servers.work("rejoin", "a", "b", rejoin="rewind")
 
 
+def stop_when_it_has_caught_up(servers, how):
+    end = servers.ask("a", "select pg_current_wal_flush_lsn()")
+    servers.wait("b", f"select pg_last_wal_replay_lsn() >= '{end}'", "t")
+    servers.stop("b", how)
+
+
 def stop_with_a_row_that_the_primary_then_loses(servers, how, last="select"):
     """No disk probe has run on the standby, and a crash leaves `pg_control` before the row."""
     servers.ask("a", "create table rows (n int)")
@@ -138,9 +150,7 @@ def stop_with_a_row_that_the_primary_then_loses(servers, how, last="select"):
     servers.start("a")
     servers.ask("a", "insert into rows values (1)")
     servers.ask("a", last)
-    end = servers.ask("a", "select pg_current_wal_flush_lsn()")
-    servers.wait("b", f"select pg_last_wal_replay_lsn() >= '{end}'", "t")
-    servers.stop("b", how)
+    stop_when_it_has_caught_up(servers, how)
     roll_back()
 
 
@@ -156,19 +166,42 @@ def test_a_standby_is_not_started_below_a_primary_that_has_lost_its_wal(make_ser
     assert postmaster.find(servers.data("b")) is None
 
 
-def test_a_long_last_record_does_not_hide_lost_wal(make_servers):
+@pytest.mark.parametrize("last", [LONG_RECORD, SWITCH], ids=["long record", "WAL switch"])
+def test_the_end_of_a_crashed_standbys_wal_does_not_hide_a_loss(make_servers, last):
     servers = make_servers("autovacuum = off", "-k")
-    last = "select pg_logical_emit_message(false, 'x', repeat('y', 200000)); checkpoint"
     stop_with_a_row_that_the_primary_then_loses(servers, "immediate", last)
+    servers.ask("a", f"{GET_AHEAD}; {SWITCH}; create table later ()")
     assert "has WAL that the primary has lost" in servers.work("start", "b", "a")
 
 
-def test_a_crashed_standby_is_recloned_when_it_rejoins_a_restored_primary(make_servers):
+def test_a_standby_whose_wal_ends_in_a_switch_is_not_a_fork(make_servers):
+    servers = make_servers("autovacuum = off", "-k")
+    servers.copy()
+    servers.ask("a", f"{GET_AHEAD}; {SWITCH}")
+    stop_when_it_has_caught_up(servers, "immediate")
+    servers.ask("a", "create table later ()")
+    assert servers.work("start", "b", "a") == ""
+
+
+def test_a_clone_replaces_a_crashed_standbys_lost_wal_only_with_consent_and_saves_it(make_servers):
+    servers = make_servers("autovacuum = off", "-k")
+    stop_with_a_row_that_the_primary_then_loses(servers, "immediate")
+    assert "never received" in refusal(servers, "--yes")
+    clone(servers, "--yes", "--accept-loss")
+    assert files.saved_diverged_wal(servers.data("b"))
+
+
+@pytest.mark.parametrize("was_refused", [False, True])
+def test_a_crashed_standby_is_recloned_when_it_rejoins_a_restored_primary(
+    make_servers, was_refused
+):
     servers = make_servers("autovacuum = off", "-k")
     stop_with_a_row_that_the_primary_then_loses(servers, "immediate")
     for number in (2, 3):
         servers.ask("a", f"insert into rows values ({number})")
-    assert servers.work("rejoin", "b", "a") == ""
+    if was_refused:
+        assert "has lost" in servers.work("start", "b", "a")
+    assert servers.work("rejoin", "b", "a", prelude=FAILING_FETCH * was_refused) == ""
     servers.wait("b", ROWS, "2 3")
 
 

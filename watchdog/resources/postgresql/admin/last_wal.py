@@ -6,19 +6,26 @@ evidence. Commits may be waiting for this standby, so each step has a short time
 
 import re
 from contextlib import suppress
+from pathlib import Path
 from typing import Final
 
-from watchdog.resources.postgresql import wal_files
+from watchdog.resources.postgresql import volumes, wal_files
 from watchdog.resources.postgresql.admin.commands import AdminError, ExitStatusError
 from watchdog.resources.postgresql.admin.installation import Installation
-from watchdog.resources.postgresql.admin.local_wal import LocalWal
+from watchdog.resources.postgresql.admin.local_wal import LocalWal, RebuildCause
 from watchdog.resources.postgresql.admin.source import SourceServer
 from watchdog.resources.postgresql.files import BACKUP_LABEL
 from watchdog.resources.postgresql.rules.server import position_of, text_of
+from watchdog.resources.postgresql.rules.timelines import last_shared
 
 LIMIT_S: Final = 5.0
 RECORD_HEADER_SIZE: Final = 24
 _last_valid: Final = re.compile(r"error in WAL record at ([0-9A-F]+/[0-9A-F]+):")
+
+
+def ahead_mark(wal: LocalWal) -> Path:
+    """Marks a standby with WAL that the primary has lost. The evidence is recycled with the WAL."""
+    return wal.directory.parent / f"global/{volumes.PREFIX}ahead-on-timeline-{wal.timeline}"
 
 
 def find(instance: Installation, wal: LocalWal) -> range | None:
@@ -30,26 +37,51 @@ def find(instance: Installation, wal: LocalWal) -> range | None:
     # A backup may have WAL that its source has not flushed yet.
     if wal.control.was_primary or (instance.data / BACKUP_LABEL).exists():
         return None
-    start = max(wal.control.checkpoint, wal.lineage[-1].begin)
-    args = "-q", "-p", str(wal.directory), "-s", text_of(start), *wal.segments_from(start)
-    try:
-        instance.run("pg_waldump", *args, limit_s=LIMIT_S)
-    except ExitStatusError as error:
-        if (found := _last_valid.search(error.output)) and (last := position_of(found[1])) >= start:
-            segment = last - last % wal.size
-            return range(max(start, segment), min(last + RECORD_HEADER_SIZE, segment + wal.size))
-    except AdminError:
-        pass
+    with suppress(AdminError):
+        if (end := _valid_end(instance, wal)) > _start(wal):
+            return range(max(_start(wal), (end - 1) // wal.size * wal.size), end)
     return None
 
 
-def is_kept(wal: LocalWal, source: SourceServer, last: range | None) -> bool | None:
-    """Return whether the primary has the same WAL in `last`; None if that cannot be checked.
+def _start(wal: LocalWal) -> int:
+    return max(wal.control.checkpoint, wal.lineage[-1].begin)
 
-    The timeline histories must show no divergence, and `last` must be older than `source`.
+
+def _valid_end(instance: Installation, wal: LocalWal) -> int:
+    """Return a position in or after the last valid record; 0 if there is none."""
+    first, last = wal.segments_from(_start(wal))
+    args = "-q", "-p", str(wal.directory), "-s", text_of(_start(wal)), first, last
+    try:
+        instance.run("pg_waldump", *args, limit_s=LIMIT_S)
+    except ExitStatusError as error:
+        found = _last_valid.search(error.output)
+        if found is None or (record := position_of(found[1])) < _start(wal):
+            return 0
+        return min(record + RECORD_HEADER_SIZE, (record // wal.size + 1) * wal.size)
+    # The last file is complete, or ends in a WAL switch, whose padding may not have arrived.
+    segment = wal_files.last_segment(wal.directory)
+    return segment.last_page() + segment.page_size if segment and segment.file.name == last else 0
+
+
+def loss(wal: LocalWal, source: SourceServer, last: range | None) -> RebuildCause | None:
+    """Return a cause if the primary lacks the WAL in `last`.
+
+    If its WAL cannot be fetched, the `ahead_mark` of an earlier comparison decides. The timeline
+    histories must show no divergence, and `last` must be found before `source` is queried.
     """
-    if last is None:
+    fork = last_shared(wal.lineage, source.lineage).end
+    if last and fork is not None:  # a promotion discards an incomplete record
+        last = range(last.start, min(last.stop, fork))
+    if not last:
         return None
+    is_kept = _is_kept(wal, source, last)
+    if is_kept or (is_kept is None and not ahead_mark(wal).exists()):
+        return None
+    text = f"the primary has lost WAL of timeline {wal.timeline}, which pg_rewind cannot undo"
+    return RebuildCause(text, _start(wal), is_within_timeline=True)
+
+
+def _is_kept(wal: LocalWal, source: SourceServer, last: range) -> bool | None:
     if last.stop > source.position:
         return False
     ours = wal_files.read(wal.directory, wal.timeline, last.start, len(last), wal.size)

@@ -241,12 +241,12 @@ def divergence(wal: LocalWal, source: SourceServer) -> RebuildCause | None:
     if shared.end is None:
         if position <= source.position:
             return None
-        return same_number(shared.timeline, shared.begin or source.position)
+        return _same_number(shared.timeline, shared.begin or source.position)
     is_ancestor = shared.timeline == wal.timeline
     if is_ancestor and position <= shared.end and not wal.has_record_from(shared.end):
         return None
     if wal.timeline == source.timeline:
-        return same_number(wal.timeline, shared.end)._replace(is_within_timeline=False)
+        return _same_number(wal.timeline, shared.end)._replace(is_within_timeline=False)
     text = f"its WAL diverged from the primary's at {text_of(shared.end)}"
     return RebuildCause(text, shared.end, is_rewindable=True)
 
@@ -263,7 +263,7 @@ def hidden_fork(wal: LocalWal, source: SourceServer, *, was_promoted: bool) -> R
     is_same = _is_same_wal(wal, source, shared)
     needs_proof = was_promoted and shared.timeline > 1
     if is_same is False or (is_same is None and needs_proof):
-        return same_number(shared.timeline, shared.begin)
+        return _same_number(shared.timeline, shared.begin)
     return None
 
 
@@ -287,7 +287,7 @@ def _is_same_wal(wal: LocalWal, source: SourceServer, shared: TimelineSpan) -> b
     return ours[begin : len(theirs)] == theirs[begin:]
 
 
-def same_number(timeline: int, position: int) -> RebuildCause:
+def _same_number(timeline: int, position: int) -> RebuildCause:
     text = f"both servers have begun timeline {timeline} independently, which pg_rewind cannot undo"
     return RebuildCause(text, position, is_within_timeline=True)
 

@@ -28,6 +28,7 @@ from watchdog.resources.postgresql.admin import (
     clone,
     destination,
     installation,
+    last_wal,
     lifecycle,
     local_wal,
     rejoin,
@@ -269,23 +270,25 @@ class NewStandby:
         """
         request, local = self._request, destination.inspect(self._data)
         self._refuse_primary(local, self.source.system)
-        wal = cause = None
+        wal = last = cause = None
         is_comparable = local.system == self.source.system and not self._state.changes.half_done
         lacks_wal = is_comparable and volumes.wal_fault(self._data) is not None
         if is_comparable and not lacks_wal:
             wal = LocalWal(self.instance)  # first, so that a running standby does not seem ahead
+            last = None if local.is_running else last_wal.find(self.instance, wal)
         source = self._same_source()
         if wal is not None:
             cause = local_wal.divergence(wal, source)
             if cause is None and not local.is_running:
                 cause = local_wal.hidden_fork(wal, source, was_promoted=False)
+                cause = cause or last_wal.loss(wal, source, last)
         identity = PrimaryRecord(0, source.system, source.timeline, self.source_node)
         loss = cloning.loss(local, identity, request.record, request.node)
         if lacks_wal:
             where = (self._data / "pg_wal").resolve()
             why = f"{where} lacks WAL that it once had"
             loss = loss or f"cannot be compared with the primary, because {why}"
-        is_ahead = wal is not None and (self._data / rejoin.AHEAD.format(wal.timeline)).exists()
+        is_ahead = wal is not None and last_wal.ahead_mark(wal).exists()
         if cause is None and not is_ahead:
             return loss, None
         fork = cause.diverged_at if cause else None

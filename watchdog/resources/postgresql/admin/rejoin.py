@@ -340,8 +340,6 @@ class DataRebuild:
 
 TARGET: Final = "recovery_target_timeline"
 TARGET_ACTION: Final = "recovery_target_action"
-AHEAD: Final = f"global/{volumes.PREFIX}ahead-on-timeline-{{}}"
-"""Marks a standby with WAL that the primary has lost. The evidence is recycled with the WAL."""
 LATEST: Final = "latest"
 CONSISTENT_S: Final = 300.0
 """How long to wait for a re-cloned server to become consistent before the old data is removed.
@@ -402,7 +400,7 @@ class StandbyStarter:
         wal = self._replayable_wal()
         last, source = last_wal.find(instance, wal), self._source()
         cause = local_wal.hidden_fork(wal, source, was_promoted=True)
-        cause = cause or local_wal.divergence(wal, source) or self._lost_wal(wal, source, last)
+        cause = cause or local_wal.divergence(wal, source) or last_wal.loss(wal, source, last)
         has_written = (
             wal.control.state == IN_PRODUCTION and not (instance.data / BACKUP_LABEL).exists()
         )
@@ -492,7 +490,7 @@ class StandbyStarter:
         if source is None:
             self.launch(wal.timeline)
             return
-        cause = local_wal.divergence(wal, source) or self._lost_wal(wal, source, last)
+        cause = local_wal.divergence(wal, source) or last_wal.loss(wal, source, last)
         if cause is not None and cause.is_rewindable:
             cause = local_wal.hidden_fork(wal, source, was_promoted=False) or cause
         if cause is not None:
@@ -533,21 +531,10 @@ class StandbyStarter:
             self._point()  # the keeper cannot do this while the server refuses connections
             os.kill(server.pid, signal.SIGHUP)
 
-    def _lost_wal(
-        self, wal: LocalWal, source: SourceServer, last: range | None
-    ) -> RebuildCause | None:
-        """Return a cause if the primary lacks the last WAL. Only proof lifts an earlier refusal."""
-        is_kept = last_wal.is_kept(wal, source, last)
-        if is_kept is None:
-            self._require_no_rollback(wal, None)
-        if last is None or is_kept is not False:
-            return None
-        return local_wal.same_number(wal.timeline, last.start)
-
-    def _require_no_rollback(self, wal: LocalWal, cause: RebuildCause | None) -> None:
+    def _require_no_rollback(self, wal: LocalWal, cause: RebuildCause) -> None:
         """Refuse a rebuild that no failover explains, as after a snapshot of the primary."""
-        mark = self._instance.data / AHEAD.format(wal.timeline)
-        if cause is not None and cause.is_within_timeline:
+        mark = last_wal.ahead_mark(wal)
+        if cause.is_within_timeline:
             durable.write(mark, "")
         if mark.exists():
             raise AdminError(
