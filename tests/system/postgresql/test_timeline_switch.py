@@ -1,11 +1,16 @@
-"""A standby that was interrupted while it received the first WAL segment of a new timeline."""
+"""Standbys whose WAL ends at an awkward place when the primary changes."""
 
+import fcntl
 import shutil
+import signal
+from contextlib import contextmanager
 
 import pytest
 
 from tests.system.postgresql.test_admin import ROWS
-from watchdog.resources.postgresql import files
+from tests.system.postgresql.test_cluster import lose, site, wait_for_insert
+from watchdog.cli.demo.lab import VIP
+from watchdog.resources.postgresql import files, wal_files
 from watchdog.resources.postgresql.admin.commands import owner_of
 from watchdog.resources.postgresql.markers import STANDBY_SIGNAL
 from watchdog.resources.postgresql.rules.timelines import parse_lineage, segment_name
@@ -97,3 +102,62 @@ def test_a_segment_is_kept_if_it_has_bytes_that_the_previous_one_lacks(servers, 
         previous.write(damage)
     assert "quorumdog postgresql clone" in servers.work("rejoin", "b", "a", "off")
     assert segment.exists()
+
+
+def long_record(segments):
+    return f"select pg_logical_emit_message(true, '', repeat('y', {segments << 24}))"
+
+
+@pytest.mark.postgresql_short
+@pytest.mark.parametrize("is_running", [False, True], ids=["stopped", "running"])
+def test_a_standby_follows_although_its_wal_ends_in_half_a_record(make_servers, is_running):
+    """A primary flushes each full segment, so its crash can leave a record cut off there."""
+    servers = make_servers("autovacuum = off\nwal_keep_size = 256MB", "-k")
+    servers.copy()
+    servers.ask("a", "create table rows (n int)")
+    first = wal_files.last_segment(servers.data("a") / "pg_wal")
+    end = servers.ask("a", long_record(1))
+    servers.wait("b", f"select pg_last_wal_receive_lsn() >= '{end}'", "t")
+    for name in "ba":
+        servers.stop(name, "immediate")
+        for file in files.entries(servers.data(name) / "pg_wal", "0*"):
+            if file.name > first.file.name:
+                file.unlink()
+    if is_running:
+        servers.start("b")
+    with owner_of(servers.data("a")).privileges():
+        (servers.data("a") / STANDBY_SIGNAL).touch()
+    servers.start("a")
+    servers.ask("a", "select pg_promote()")
+    servers.ask("a", "insert into rows values (1)")
+    assert servers.work("start", "b", "a", "off") == ""
+    servers.wait("b", ROWS, "1")
+    assert servers.ask("b", STREAMS_ON) == "2"
+
+
+@contextmanager
+def blocked_segment(data, ahead):
+    """Make the server hang when it opens a future WAL segment. Yield that segment's position."""
+    last = wal_files.last_segment(data / "pg_wal")
+    number = last.begin // last.size + ahead
+    file = last.file.with_name(segment_name(1, number, last.size))
+    with owner_of(data).privileges():
+        file.write_bytes(bytes(last.size))
+    with file.open("r+b") as opened:
+        fcntl.fcntl(opened, fcntl.F_SETSIG, signal.SIGURG)  # ignored, unlike the default
+        fcntl.fcntl(opened, fcntl.F_SETLEASE, fcntl.F_WRLCK)
+        yield number * last.size
+
+
+@pytest.mark.parametrize("segments", [1, pytest.param(4, marks=pytest.mark.extended)])
+def test_synchronous_commits_resume_after_a_crash_between_two_segments_of_a_record(segments):
+    with site("auto", "ANY 1 (alpha, beta, gamma)") as (cluster, databases):
+        first, *others = cluster.names
+        wait_for_insert(cluster, databases, 1)
+        with blocked_segment(databases.data(first), segments) as end:
+            databases.try_query(VIP, long_record(segments + 2))
+            has_all = f"select pg_last_wal_receive_lsn() - '0/0' = {end}"
+            for at in map(databases.address, others):
+                cluster.wait(at, lambda at=at: databases.try_query(at, has_all) == "t", 30)
+            lose(cluster, databases, first)
+        wait_for_insert(cluster, databases, 2)

@@ -37,6 +37,7 @@ from watchdog.resources.postgresql.admin import (
     permit,
     rewind_mark,
     source,
+    torn_record,
     trigger_file,
 )
 from watchdog.resources.postgresql.admin.commands import AdminError, ProgressCallback
@@ -524,7 +525,13 @@ class StandbyStarter:
             return
         self._is_archive_down = not wal.has_responsive_archive(ARCHIVE_HUNG_S)
         target = running.get(TARGET) or self._state.changes.target
-        if needs_archive or self._is_archive_down or not _can_reach(wal, source, target):
+        is_blocked = torn_record.blocked_timeline(wal, source.lineage) is not None
+        if (
+            needs_archive
+            or self._is_archive_down
+            or is_blocked
+            or not _can_reach(wal, source, target)
+        ):
             self._stop_standby()
             self._start_stopped()
         elif not status and (server := postmaster.find(instance.data)):
@@ -571,6 +578,10 @@ class StandbyStarter:
             if span.timeline > wal.timeline and not is_known:
                 file = wal.directory / history_name(span.timeline)
                 durable.write(file, source.history_of(span.timeline))
+        if cause is None and (blocked := torn_record.blocked_timeline(wal, source.lineage)):
+            lifecycle.kill_orphaned_backends(instance.data)  # a WAL receiver may still be writing
+            permit.require()
+            torn_record.skip(wal, blocked)
         self.launch(max(source.timeline, wal.timeline))
         has_old_data = cause and has_leftovers(instance.data)
         if has_old_data and lifecycle.wait_until_up(instance, CONSISTENT_S):
