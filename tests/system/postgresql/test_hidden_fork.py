@@ -16,6 +16,7 @@ from watchdog.resources.postgresql.rules.timelines import segment_name
 GET_AHEAD = "create table ahead as select generate_series(1, 20000)"
 LONG_RECORD = "select pg_logical_emit_message(true, 'x', repeat('y', 200000))"
 SWITCH = "select pg_switch_wal()"
+SLOW_SCAN = "from watchdog.resources.postgresql.admin import last_wal; last_wal.LIMIT_S = 0"
 FAILING_FETCH = """
 from watchdog.resources.postgresql.admin import commands, source
 read_wal = source.SourceServer.read_wal
@@ -162,7 +163,8 @@ def test_a_standby_is_not_started_below_a_primary_that_has_lost_its_wal(make_ser
     for number in range(rows):
         servers.ask("a", f"insert into rows values ({number})")
     assert "has WAL that the primary has lost" in servers.work("start", "b", "a")
-    assert "has lost" in servers.work("start", "b", "a", "rewind", FAILING_FETCH)
+    for failure in (FAILING_FETCH, SLOW_SCAN):
+        assert "has lost" in servers.work("start", "b", "a", "rewind", failure)
     assert postmaster.find(servers.data("b")) is None
 
 

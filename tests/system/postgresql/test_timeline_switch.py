@@ -7,6 +7,7 @@ from contextlib import contextmanager
 
 import pytest
 
+from tests.system.postgresql.servers import wait
 from tests.system.postgresql.test_admin import ROWS
 from tests.system.postgresql.test_cluster import lose, site, wait_for_insert
 from watchdog.cli.demo.lab import VIP
@@ -109,8 +110,8 @@ def long_record(segments):
 
 
 @pytest.mark.postgresql_short
-@pytest.mark.parametrize("is_running", [False, True], ids=["stopped", "running"])
-def test_a_standby_follows_although_its_wal_ends_in_half_a_record(make_servers, is_running):
+@pytest.mark.parametrize("case", ["stopped", "running", "with a hole"])
+def test_a_standby_follows_although_its_wal_ends_in_half_a_record(make_servers, case):
     """A primary flushes each full segment, so its crash can leave a record cut off there."""
     servers = make_servers("autovacuum = off\nwal_keep_size = 256MB", "-k")
     servers.copy()
@@ -123,7 +124,11 @@ def test_a_standby_follows_although_its_wal_ends_in_half_a_record(make_servers, 
         for file in files.entries(servers.data(name) / "pg_wal", "0*"):
             if file.name > first.file.name:
                 file.unlink()
-    if is_running:
+    if case == "with a hole":
+        with (servers.data("b") / "pg_wal" / first.file.name).open("r+b") as segment:
+            segment.seek(PAGE_SIZE)
+            segment.write(bytes(PAGE_SIZE))
+    if case == "running":
         servers.start("b")
     with owner_of(servers.data("a")).privileges():
         (servers.data("a") / STANDBY_SIGNAL).touch()
@@ -131,6 +136,10 @@ def test_a_standby_follows_although_its_wal_ends_in_half_a_record(make_servers, 
     servers.ask("a", "select pg_promote()")
     servers.ask("a", "insert into rows values (1)")
     assert servers.work("start", "b", "a", "off") == ""
+    if case == "with a hole":  # streaming must fill it first, and the keeper then repeats the job
+        servers.wait("b", "select count(*) from pg_class where relname = 'rows'", "1")
+        job = "start", "b", "a", "off"
+        wait("the row", lambda: servers.work(*job) == "" and servers.ask("b", ROWS) == "1")
     servers.wait("b", ROWS, "1")
     assert servers.ask("b", STREAMS_ON) == "2"
 

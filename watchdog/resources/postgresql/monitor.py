@@ -554,9 +554,6 @@ def _decode(facts: dict[str, Any], data: Path) -> ServerState:
         return server
     span, sizes = range(replayed, position), (facts["segment_size"], facts["page_size"])
     is_torn = wal_files.is_incomplete(data / "pg_wal", server.timeline, span, *sizes)
-    if is_torn and server.replay is ReplayState.RUNNING:
-        # Replay keeps rereading that record. If it is long, no poll ever finds replay waiting.
-        server = server._replace(replay=ReplayState.IDLE)
     return server._replace(is_backlog_torn=is_torn)
 
 

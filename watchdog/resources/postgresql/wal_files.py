@@ -25,8 +25,6 @@ HEADER: Final = struct.Struct("@8xQ4xQII")
 and the page size."""
 LENGTH_SIZE: Final = 4
 """A record begins with its length, which never spans two pages."""
-TIMELINE_AT: Final = 4
-"""The offset of `xlp_tli`."""
 REMAINDER_AT: Final = 16
 """The offset of `xlp_rem_len`: how much is left of a record that began on an earlier page."""
 _name: Final = re.compile(r"[0-9A-F]{24}")
@@ -67,15 +65,9 @@ def _segment(file: Path) -> Segment | None:
 
 
 def is_full(file: Path) -> bool:
-    """Return True if the last page of a segment has been written on the segment's timeline.
-
-    A promotion may recycle an abandoned segment under the same number, and so with valid pages.
-    """
-    if (one := _segment(file)) is None:
-        return False
-    page = one.begin + one.size - one.page_size
-    timeline = read(file.parent, one.timeline, page + TIMELINE_AT, 4, one.size)
-    return not one.lacks(page) and int.from_bytes(timeline, sys.byteorder) == one.timeline
+    """Return True if the last page of a segment has been begun."""
+    one = _segment(file)
+    return one is not None and not one.lacks(one.begin + one.size - 1)
 
 
 def _names(directory: Path) -> list[str]:

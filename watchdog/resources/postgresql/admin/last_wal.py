@@ -38,24 +38,20 @@ def find(instance: Installation, wal: LocalWal) -> range | None:
     if wal.control.was_primary or (instance.data / BACKUP_LABEL).exists():
         return None
     with suppress(AdminError):
-        if (end := _valid_end(instance, wal)) > _start(wal):
-            return range(max(_start(wal), (end - 1) // wal.size * wal.size), end)
+        if (end := _valid_end(instance, wal)) > wal.scan_start:
+            return range(max(wal.scan_start, (end - 1) // wal.size * wal.size), end)
     return None
-
-
-def _start(wal: LocalWal) -> int:
-    return max(wal.control.checkpoint, wal.lineage[-1].begin)
 
 
 def _valid_end(instance: Installation, wal: LocalWal) -> int:
     """Return a position in or after the last valid record; 0 if there is none."""
-    first, last = wal.segments_from(_start(wal))
-    args = "-q", "-p", str(wal.directory), "-s", text_of(_start(wal)), first, last
+    first, last = wal.segments_from(wal.scan_start)
+    args = "-q", "-p", str(wal.directory), "-s", text_of(wal.scan_start), first, last
     try:
         instance.run("pg_waldump", *args, limit_s=LIMIT_S)
     except ExitStatusError as error:
         found = _last_valid.search(error.output)
-        if found is None or (record := position_of(found[1])) < _start(wal):
+        if found is None or (record := position_of(found[1])) < wal.scan_start:
             return 0
         return min(record + RECORD_HEADER_SIZE, (record // wal.size + 1) * wal.size)
     # The last file is complete, or ends in a WAL switch, whose padding may not have arrived.
@@ -66,19 +62,18 @@ def _valid_end(instance: Installation, wal: LocalWal) -> int:
 def loss(wal: LocalWal, source: SourceServer, last: range | None) -> RebuildCause | None:
     """Return a cause if the primary lacks the WAL in `last`.
 
-    If its WAL cannot be fetched, the `ahead_mark` of an earlier comparison decides. The timeline
+    If that cannot be checked, the `ahead_mark` of an earlier comparison decides. The timeline
     histories must show no divergence, and `last` must be found before `source` is queried.
     """
     fork = last_shared(wal.lineage, source.lineage).end
     if last and fork is not None:  # a promotion discards an incomplete record
         last = range(last.start, min(last.stop, fork))
-    if not last:
-        return None
-    is_kept = _is_kept(wal, source, last)
-    if is_kept or (is_kept is None and not ahead_mark(wal).exists()):
+    is_kept = _is_kept(wal, source, last) if last else None
+    was_refused = ahead_mark(wal).exists() and not wal.control.was_primary
+    if is_kept or (is_kept is None and not was_refused):
         return None
     text = f"the primary has lost WAL of timeline {wal.timeline}, which pg_rewind cannot undo"
-    return RebuildCause(text, _start(wal), is_within_timeline=True)
+    return RebuildCause(text, wal.scan_start, is_within_timeline=True)
 
 
 def _is_kept(wal: LocalWal, source: SourceServer, last: range) -> bool | None:

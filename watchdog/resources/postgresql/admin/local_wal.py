@@ -128,6 +128,24 @@ class LocalWal:
         shared = bounded.read_bytes(self.directory / previous, bounded.DATA_SIZE_MAX)[:offset]
         return self.directory / name if _is_partial_copy(received, shared) else None
 
+    @property
+    def scan_start(self) -> int:
+        """The start of a recent record on this timeline, known without reading WAL."""
+        return max(self.control.checkpoint, self.lineage[-1].begin)
+
+    def reaches(self, position: int) -> bool:
+        """True if valid records lead from `scan_start` to `position` without a gap."""
+        names = (
+            self.name_of(self.scan_start // self.size),
+            self.name_of((position - 1) // self.size),
+        )
+        span = "-s", text_of(self.scan_start), "-e", text_of(position)
+        try:
+            self._instance.run("pg_waldump", "-q", "-p", str(self.directory), *span, *names)
+        except ExitStatusError:
+            return False
+        return True
+
     def replay_start(self) -> int:
         """Return the position at which the next start begins replay."""
         label = _backup_start.search(durable.read(self._instance.data / BACKUP_LABEL))

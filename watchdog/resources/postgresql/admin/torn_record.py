@@ -4,7 +4,7 @@ If that record continues in the next segment, PostgreSQL asks the new primary fo
 which does not exist yet. With synchronous commits it never will, as they wait for this standby.
 
 The remedy is what a promotion does: the next timeline gets a copy of the segment up to the fork.
-Replay prefers that file, even to an archived one, and so streams from the fork's segment.
+Replay prefers that file to any of the previous timeline, and so streams from the fork's segment.
 """
 
 from watchdog.resources.postgresql import wal_files
@@ -20,7 +20,9 @@ def blocked_timeline(wal: LocalWal, lineage: Lineage) -> TimelineSpan | None:
     if span is None:
         return None
     name = wal.name_of(span.begin // wal.size)
-    return span if name in wal.segments and wal_files.is_full(wal.directory / name) else None
+    is_full = name in wal.segments and wal_files.is_full(wal.directory / name)
+    # A copy that ends before the fork would make every start fail.
+    return span if is_full and wal.reaches(span.begin) else None
 
 
 def skip(wal: LocalWal, span: TimelineSpan) -> None:

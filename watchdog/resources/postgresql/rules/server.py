@@ -252,9 +252,15 @@ class ServerState(NamedTuple):
         return self.disk.has_lost_tables and self.role is not ServerRole.ABSENT
 
     @property
+    def needs_more_wal(self) -> bool:
+        """Replay keeps rereading an incomplete record. If that is long, no poll finds it idle."""
+        is_rereading = self.replay is ReplayState.RUNNING and self.is_backlog_torn
+        return self.replay is ReplayState.IDLE or is_rereading
+
+    @property
     def has_caught_up(self) -> bool:
         """True if so little WAL is left to replay that a promotion would be quick."""
-        is_close = self.backlog <= BACKLOG_SMALL or self.replay is ReplayState.IDLE
+        is_close = self.backlog <= BACKLOG_SMALL or self.needs_more_wal
         return self.is_end_known and is_close
 
     @property

@@ -4,10 +4,8 @@ import struct
 
 import pytest
 
-from watchdog.resources.postgresql import monitor
-from watchdog.resources.postgresql.rules.server import ReplayState, text_of
 from watchdog.resources.postgresql.rules.timelines import segment_name
-from watchdog.resources.postgresql.wal_files import is_full, is_incomplete
+from watchdog.resources.postgresql.wal_files import is_incomplete
 
 PAGE, SEGMENT = 1024, 4096
 
@@ -50,42 +48,3 @@ def test_complete_records_may_follow_one_that_a_crash_has_cut_short(tmp_path):
 
 def test_unreadable_wal_may_have_complete_records(tmp_path):
     assert not is_incomplete(tmp_path, 1, range(64, PAGE), SEGMENT, PAGE)
-
-
-@pytest.mark.parametrize(
-    ("timeline", "position", "expected"),
-    [(2, 2 * SEGMENT - PAGE, True), (2, SEGMENT - PAGE, False), (1, 2 * SEGMENT - PAGE, False)],
-    ids=["written", "recycled", "abandoned"],
-)
-def test_a_segment_is_full_if_its_last_page_is_its_own(tmp_path, timeline, position, expected):
-    wal = bytearray(SEGMENT)
-    struct.pack_into("=4xIQ8xQII", wal, 0, 2, SEGMENT, 7, SEGMENT, PAGE)
-    struct.pack_into("=4xIQ", wal, SEGMENT - PAGE, timeline, position)
-    file = tmp_path / segment_name(2, 1, SEGMENT)
-    file.write_bytes(wal)
-    assert is_full(file) is expected
-
-
-@pytest.mark.parametrize(
-    ("received", "seen", "expected"),
-    [
-        (SEGMENT, None, ReplayState.IDLE),
-        (SEGMENT, "paused", ReplayState.PAUSED),
-        (2 * SEGMENT, None, ReplayState.RUNNING),
-    ],
-)
-def test_replay_that_only_rereads_an_incomplete_record_is_idle(tmp_path, received, seen, expected):
-    (tmp_path / "pg_wal").mkdir()
-    write_record(tmp_path / "pg_wal", 64, SEGMENT)
-    facts = {
-        **dict.fromkeys(("names", "conninfo", "apply_delay"), ""),
-        **dict.fromkeys(("waits", "awaits_replay", "streaming"), False),
-        "system": 7,
-        "timeline": 1,
-        "segment_size": SEGMENT,
-        "page_size": PAGE,
-        "replayed": text_of(64),
-        "received": text_of(received),
-        "replay": seen,
-    }
-    assert monitor._decode(facts, tmp_path).replay is expected

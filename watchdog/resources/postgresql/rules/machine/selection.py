@@ -362,7 +362,7 @@ def due_fetch(state: KeeperState) -> Fetch | None:
     if chosen is None or chosen.transfer is None:
         return None
     source, receiver = chosen.transfer
-    can_stream = receiver == view.node and view.server.replay is ReplayState.IDLE
+    can_stream = receiver == view.node and view.server.needs_more_wal
     return Fetch(source.node, source.position) if can_stream else None
 
 

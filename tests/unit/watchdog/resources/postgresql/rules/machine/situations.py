@@ -41,6 +41,7 @@ DECLARED = HELD._replace(decision=Declared(RECORD))
 UNREADABLE = Unknown("pg_control", "Permission denied")
 OLDER = RECORD._replace(epoch=EPOCH - 1)
 REPLAYING = {"backlog": BACKLOG_SMALL + 1, "replay": ReplayState.RUNNING}
+REREADING = {**REPLAYING, "is_backlog_torn": True}
 PROMOTION = phases.Promotion(Promote(NEXT, "it is ahead on timeline 2"))
 REQUEST = 3
 HANDOVER = phases.Handover(REQUEST, NOW, POSITION, is_position_current=True)

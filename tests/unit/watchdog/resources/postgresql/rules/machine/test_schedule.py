@@ -11,6 +11,7 @@ from tests.unit.watchdog.resources.postgresql.rules.machine.situations import (
     PROMOTION,
     RECORD,
     REPLAYING,
+    REREADING,
     SHUT_DOWN,
     TIMELINE,
     UNREADABLE,
@@ -111,6 +112,10 @@ def test_the_due_action_begins(state, action):
 )
 def test_the_server_is_left_alone(state):
     assert schedule.next_action(state) is None
+
+
+def test_a_long_incomplete_record_does_not_hold_up_a_promotion():
+    assert schedule.next_action(promoting(Promoting, **REREADING)) == PROMOTION.action
 
 
 @cases(

@@ -11,6 +11,7 @@ from tests.unit.watchdog.resources.postgresql.rules.machine.situations import (
     PROMOTION,
     RECORD,
     REPLAYING,
+    REREADING,
     SILENT,
     STANDBY,
     TIMELINE,
@@ -309,6 +310,7 @@ DRAINED_AHEAD = answered("c", POSITION + 1, profile={"drawbacks": Drawback.INELI
 @cases(
     ("state", "action"),
     idle=(elected(c=DRAINED_AHEAD), Fetch("c", POSITION + 1)),
+    rereading_a_torn_record=(elected(c=DRAINED_AHEAD, **REREADING), Fetch("c", POSITION + 1)),
     not_before_replay_ends=(elected(c=DRAINED_AHEAD, **REPLAYING), None),
     not_from_itself=(asked(eligible=False, c=answered("c", POSITION - 1)), None),
 )
