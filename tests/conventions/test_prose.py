@@ -35,7 +35,7 @@ FOREIGN = {
         "resources/postgresql/rules/node_specific resources/postgresql/rules/preparation "
         "resources/postgresql/rules/retention resources/postgresql/rules/settings "
         "resources/postgresql/rules/synchronous resources/postgresql/tasks/logins "
-        "resources/postgresql/trial_start"
+        "resources/postgresql/trial_start resources/postgresql/admin/last_wal"
     ),
     "Redis, MariaDB or DRBD": (
         "resources/services/mariadb_session resources/services/redis "

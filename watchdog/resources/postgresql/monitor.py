@@ -31,6 +31,7 @@ from watchdog.resources.postgresql.rules import conninfo, control_data
 from watchdog.resources.postgresql.rules.protocol import PgProtocolError
 from watchdog.resources.postgresql.rules.server import (
     INHERITED,
+    IS_STREAMING,
     ReplayState,
     ServerRole,
     ServerState,
@@ -133,7 +134,7 @@ CASE WHEN pg_is_in_recovery() THEN json_build_object(
   'is_delay_fixed', CASE current_setting('recovery_min_apply_delay') WHEN '0' THEN false ELSE
      (SELECT source = 'command line' FROM pg_settings WHERE name = 'recovery_min_apply_delay') END,
   'has_lowered_default', {HAS_LOWERED_DEFAULT},
-  'streaming', EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming'),
+  'streaming', {IS_STREAMING},
   'replay', (SELECT CASE
      WHEN {IS_CONFLICT} THEN 'blocked'
      WHEN wait_event = 'RecoveryPause' THEN 'paused'

@@ -32,16 +32,14 @@ from watchdog.resources.postgresql.admin.installation import (
     write_report,
 )
 from watchdog.resources.postgresql.admin.rejoin import StandbyStarter
+from watchdog.resources.postgresql.rules.server import IS_STREAMING
 
 HEALTHY_S: Final = 30.0
 """How long a server may take to start streaming, after an operator has replaced half-rewound
 data."""
 POLL_S: Final = 0.5
 UNLOCK_S: Final = 10.0
-IS_HEALTHY: Final = """
-SELECT NOT pg_is_in_recovery()
-    OR EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming')
-"""
+IS_HEALTHY: Final = f"SELECT NOT pg_is_in_recovery() OR {IS_STREAMING}"
 
 
 class AdminJob:

@@ -39,8 +39,12 @@ def find(instance: Installation, wal: LocalWal) -> range | None:
         return None
     with suppress(AdminError):
         if (end := _valid_end(instance, wal)) > wal.scan_start:
-            return range(max(wal.scan_start, (end - 1) // wal.size * wal.size), end)
+            return _last_segment_part(wal, end)
     return None
+
+
+def _last_segment_part(wal: LocalWal, end: int) -> range:
+    return range(max(wal.scan_start, (end - 1) // wal.size * wal.size), end)
 
 
 def _valid_end(instance: Installation, wal: LocalWal) -> int:
@@ -67,7 +71,7 @@ def loss(wal: LocalWal, source: SourceServer, last: range | None) -> RebuildCaus
     """
     fork = last_shared(wal.lineage, source.lineage).end
     if last and fork is not None:  # a promotion discards an incomplete record
-        last = range(last.start, min(last.stop, fork))
+        last = _last_segment_part(wal, min(last.stop, fork))
     is_kept = _is_kept(wal, source, last) if last else None
     was_refused = ahead_mark(wal).exists() and not wal.control.was_primary
     if is_kept or (is_kept is None and not was_refused):

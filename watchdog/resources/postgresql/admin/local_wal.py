@@ -37,7 +37,7 @@ from watchdog.resources.postgresql.files import BACKUP_LABEL
 from watchdog.resources.postgresql.rules import archive, timelines
 from watchdog.resources.postgresql.rules.actions import RejoinStep
 from watchdog.resources.postgresql.rules.archive import expand_command
-from watchdog.resources.postgresql.rules.server import position_of, text_of
+from watchdog.resources.postgresql.rules.server import IS_STREAMING, position_of, text_of
 from watchdog.resources.postgresql.rules.timelines import (
     Lineage,
     TimelineSpan,
@@ -134,17 +134,18 @@ class LocalWal:
         return max(self.control.checkpoint, self.lineage[-1].begin)
 
     def reaches(self, position: int) -> bool:
-        """True if valid records lead from `scan_start` to `position` without a gap."""
-        names = (
-            self.name_of(self.scan_start // self.size),
-            self.name_of((position - 1) // self.size),
-        )
-        span = "-s", text_of(self.scan_start), "-e", text_of(position)
-        try:
-            self._instance.run("pg_waldump", "-q", "-p", str(self.directory), *span, *names)
-        except ExitStatusError:
-            return False
-        return True
+        """True if valid records are shown to lead up to `position` without a gap.
+
+        Segments are synced when they are full, so the last two suffice, if a record begins there.
+        """
+        last = (position - 1) // self.size
+        for start in sorted({max(self.scan_start, (last - 1) * self.size), self.scan_start})[::-1]:
+            span = "-s", text_of(start), "-e", text_of(position)
+            names = self.name_of(start // self.size), self.name_of(last)
+            with suppress(AdminError):
+                self._instance.run("pg_waldump", "-q", "-p", str(self.directory), *span, *names)
+                return True
+        return False
 
     def replay_start(self) -> int:
         """Return the position at which the next start begins replay."""
@@ -422,7 +423,6 @@ BUDGET_S: Final = 20.0
 """The time after which a rejoin stops archiving the former primary's WAL and goes on, because
 commits on the new primary may be waiting for this standby. It also limits each run of
 `archive_command`. A late run gets the full time, because a killed one may leave a partial file."""
-IS_STREAMING: Final = "SELECT true FROM pg_stat_wal_receiver WHERE status = 'streaming'"
 
 
 def archive_before_start(
@@ -441,7 +441,8 @@ def archive_before_start(
 def archive_while_streaming(instance: Installation, on_progress: ProgressCallback) -> None:
     """Archive the WAL files still pending on a standby that was started without a primary."""
     ready = files.unarchived_wal(instance.data)
-    if ready and instance.setting("archive_mode") == "on" and instance.query(IS_STREAMING):
+    is_archiving = ready and instance.setting("archive_mode") == "on"
+    if is_archiving and instance.query(f"SELECT {IS_STREAMING}") == "t":
         _archive(instance, ready, on_progress)
 
 

@@ -53,6 +53,7 @@ from watchdog.resources.postgresql.rules.archive import (
     SUSPENDED_RESTORE,
 )
 from watchdog.resources.postgresql.rules.control_data import CONTROL_FILE, IN_PRODUCTION, SHUT_DOWN
+from watchdog.resources.postgresql.rules.server import IS_STREAMING
 from watchdog.resources.postgresql.rules.timelines import history_name, last_shared, replayed_up_to
 from watchdog.system import bounded
 
@@ -347,7 +348,7 @@ CONSISTENT_S: Final = 300.0
 After a timeout, a later job removes it."""
 STATUS: Final = f"""
 SELECT json_build_object(
-    'streams', EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming'),
+    'streams', {IS_STREAMING},
     'position', greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn()) - '0/0',
     'settings', json_object_agg(name, setting))
 FROM pg_settings WHERE name LIKE 'max%' OR name IN ('{TARGET}', 'restore_command')

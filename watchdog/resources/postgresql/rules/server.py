@@ -16,6 +16,11 @@ from watchdog.resources.postgresql.rules.space import Space
 from watchdog.resources.postgresql.rules.synchronous import CommitPolicy
 from watchdog.status.reasons import ReasonForm
 
+IS_STREAMING: Final = """
+EXISTS (SELECT FROM pg_stat_wal_receiver r WHERE status = 'streaming' AND NOT EXISTS (
+  SELECT FROM pg_stat_get_activity(r.pid) WHERE wait_event = 'WalReceiverUpstreamCatchup'))
+"""
+"""SQL: recent versions keep that status while they wait for the primary to reach their start."""
 BACKLOG_SMALL: Final = 16 << 20
 """A standby with at most this many bytes of unreplayed WAL counts as caught up, because it replays
 them in well under a second."""

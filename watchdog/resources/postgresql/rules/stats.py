@@ -18,7 +18,7 @@ from watchdog.resources.postgresql.rules import (
     synchronous,
 )
 from watchdog.resources.postgresql.rules.readiness import STALL_MS
-from watchdog.resources.postgresql.rules.server import position_of
+from watchdog.resources.postgresql.rules.server import IS_STREAMING, position_of
 from watchdog.resources.postgresql.rules.synchronous import ANY_NAME, COMMITS_WAIT
 
 QUERY: Final = f"""
@@ -31,7 +31,7 @@ SELECT json_build_object(
   'sessions', CASE WHEN NOT pg_is_in_recovery() THEN {readiness.SESSIONS} END,
   '{socket_clients.KEY}', CASE WHEN NOT pg_is_in_recovery() THEN {socket_clients.QUERY} END,
   'names_overridden', coalesce(current_setting('{settings.SAVED_STANDBY_NAMES}', true), '') <> '',
-  'streaming', EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming'),
+  'streaming', {IS_STREAMING},
   'behind_bytes', (SELECT greatest(0, latest_end_lsn - flushed_lsn)
                    FROM pg_stat_wal_receiver WHERE status = 'streaming'),
   'replay_paused', CASE WHEN pg_is_in_recovery() THEN pg_is_wal_replay_paused() END,

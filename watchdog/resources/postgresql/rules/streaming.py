@@ -27,6 +27,7 @@ from watchdog.conditions.model import Report
 from watchdog.conditions.postgresql_codes import PostgresqlCode
 from watchdog.resources.postgresql.rules import conninfo
 from watchdog.resources.postgresql.rules.conninfo import ServerRoute, Topology
+from watchdog.resources.postgresql.rules.server import IS_STREAMING
 from watchdog.status import postgresql
 
 MEMBER_INFO_KEY: Final = "replication"
@@ -48,7 +49,7 @@ LOCAL_STATE_QUERY: Final = f"""
 SELECT (SELECT json_object_agg(name, coalesce(current_setting(name, true), ''))
         FROM unnest('{{{",".join(SETTINGS)}}}'::text[]) name),
        pg_is_in_recovery(),
-       EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming'),
+       {IS_STREAMING},
        extract(epoch FROM pg_postmaster_start_time()), pg_backend_pid()
 """  # noqa: S608 constants only
 SHARED_OPTIONS: Final = ("user", "sslmode", "channel_binding")
