@@ -582,7 +582,7 @@ class StandbyStarter:
         if cause is None and (blocked := torn_record.blocked_timeline(wal, source.lineage)):
             lifecycle.kill_orphaned_backends(instance.data)  # a WAL receiver may still be writing
             permit.require()
-            torn_record.skip(wal, blocked)
+            torn_record.write_first_segment(wal, blocked)
         self.launch(max(source.timeline, wal.timeline))
         has_old_data = cause and has_leftovers(instance.data)
         if has_old_data and lifecycle.wait_until_up(instance, CONSISTENT_S):

@@ -25,7 +25,7 @@ def blocked_timeline(wal: LocalWal, lineage: Lineage) -> TimelineSpan | None:
     return span if is_full and wal.reaches(span.begin) else None
 
 
-def skip(wal: LocalWal, span: TimelineSpan) -> None:
+def write_first_segment(wal: LocalWal, span: TimelineSpan) -> None:
     """Write the first segment of `span`. The server must be stopped, and have its history file."""
     number, offset = divmod(span.begin, wal.size)
     shared = bounded.read_bytes(wal.directory / wal.name_of(number), bounded.DATA_SIZE_MAX)[:offset]

@@ -20,7 +20,8 @@ IS_STREAMING: Final = """
 EXISTS (SELECT FROM pg_stat_wal_receiver r WHERE status = 'streaming' AND NOT EXISTS (
   SELECT FROM pg_stat_get_activity(r.pid) WHERE wait_event = 'WalReceiverUpstreamCatchup'))
 """
-"""SQL: recent versions keep that status while they wait for the primary to reach their start."""
+"""SQL: whether the WAL receiver streams. In PostgreSQL 18.6, its status is also `streaming` while
+it waits for the primary to reach the requested position."""
 BACKLOG_SMALL: Final = 16 << 20
 """A standby with at most this many bytes of unreplayed WAL counts as caught up, because it replays
 them in well under a second."""
@@ -258,7 +259,10 @@ class ServerState(NamedTuple):
 
     @property
     def needs_more_wal(self) -> bool:
-        """Replay keeps rereading an incomplete record. If that is long, no poll finds it idle."""
+        """True if replay has run out of complete records.
+
+        It keeps rereading an incomplete one. If that is long, no poll finds replay idle.
+        """
         is_rereading = self.replay is ReplayState.RUNNING and self.is_backlog_torn
         return self.replay is ReplayState.IDLE or is_rereading
 
