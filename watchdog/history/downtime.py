@@ -18,6 +18,8 @@ PLANNED: Final = (
     *(ReasonCode.SWITCHOVER, ReasonCode.SCHEDULED_SWITCHOVER),
     *(ReasonCode.DRAINED, ReasonCode.STOP, ReasonCode.VOTER_STOPPED, ReasonCode.FAILBACK),
 )
+TIMESTAMP_DELAY_MS: Final = 100
+"""How long a process may be preempted between computing a duration and timestamping its entry."""
 
 
 class Downtime(NamedTuple):
@@ -120,8 +122,9 @@ def _check_symptoms(seen: MoveEvidence) -> list[int]:
         entry, name = event.entry, event.entry.text("check")
         if entry.event == "check_down" and entry.text("on_fail") in ("release", "restart"):
             # The verdict is sent before it is logged, so the entry may follow the step-down.
-            if (first_ms := event.at_ms - entry.integer("failing_ms")) <= seen.move.lost_ms:
-                failed[name] = first_ms
+            first_ms = event.at_ms - entry.integer("failing_ms")
+            if first_ms <= seen.move.lost_ms + TIMESTAMP_DELAY_MS:
+                failed[name] = min(first_ms, seen.move.lost_ms)
         elif event.at_ms >= seen.move.began_ms:
             continue
         elif entry.event in ("check_up", "restart_ended"):  # a lasting failure is logged again

@@ -82,6 +82,16 @@ def test_only_a_check_that_caused_the_move_counts():
     assert seconds(cluster) == (9, "at_least", 6, 0, 1, 2)
 
 
+@pytest.mark.parametrize(("late_ms", "detection_ms"), [(12, 0), (500, None)])
+def test_a_check_whose_entry_got_a_late_timestamp_still_counts(late_ms, detection_ms):
+    cluster = Cluster()
+    resign(cluster, "unhealthy")
+    cluster.clock.wait(late_ms)
+    cluster.a.say("check_down", check="web", on_fail="release", failing_ms=4)
+    take_over(cluster)
+    assert explained(cluster).downtime.detection_ms == detection_ms
+
+
 def test_a_lost_machine_counts_from_its_last_message():
     cluster, reason = Cluster(), "a is lost: silent"
     cluster.b.say("coordinator_lost", was="a", epoch=5, reason=reason, silent_ms=4000)
