@@ -4,16 +4,21 @@ import fcntl
 import shutil
 import signal
 from contextlib import contextmanager
+from pathlib import Path
 
 import pytest
 
+from harness.postgresql import postgresql
 from tests.system.postgresql.servers import wait
 from tests.system.postgresql.test_admin import ROWS
 from tests.system.postgresql.test_cluster import lose, site, wait_for_insert
 from watchdog.cli.demo.lab import VIP
 from watchdog.resources.postgresql import files, wal_files
 from watchdog.resources.postgresql.admin.commands import owner_of
+from watchdog.resources.postgresql.admin.installation import Installation
+from watchdog.resources.postgresql.admin.local_wal import SECTOR_SIZE, LocalWal
 from watchdog.resources.postgresql.markers import STANDBY_SIGNAL
+from watchdog.resources.postgresql.rules.server import position_of
 from watchdog.resources.postgresql.rules.timelines import parse_lineage, segment_name
 
 HISTORY = "pg_wal/00000002.history"
@@ -142,6 +147,24 @@ def test_a_standby_follows_although_its_wal_ends_in_half_a_record(make_servers, 
         wait("the row", lambda: servers.work(*job) == "" and servers.ask("b", ROWS) == "1")
     servers.wait("b", ROWS, "1")
     assert servers.ask("b", STREAMS_ON) == "2"
+
+
+@pytest.mark.postgresql_short
+@pytest.mark.parametrize("segments", [1, 2], ids=["from the previous segment", "longer"])
+def test_a_lost_sector_in_a_record_that_ends_in_the_last_segment_is_noticed(make_servers, segments):
+    """`pg_waldump` skips the rest of a record that began earlier, and does not verify it."""
+    servers = make_servers("autovacuum = off\nwal_keep_size = 256MB", "-k")
+    servers.ask("a", long_record(segments))
+    servers.ask("a", "create table rows (n int)")
+    end = position_of(servers.ask("a", "select pg_current_wal_flush_lsn()"))
+    servers.stop("a", "immediate")
+    data, programs = servers.data("a"), Path(postgresql("pg_waldump")).parent
+    wal = LocalWal(Installation(data, owner_of(data), "", programs, data, "", (), {}))
+    assert wal.reaches(end)
+    with (wal.directory / wal.name_of(end // wal.size)).open("r+b") as segment:
+        segment.seek(PAGE_SIZE + SECTOR_SIZE)
+        segment.write(bytes(SECTOR_SIZE))
+    assert not wal.reaches(end)
 
 
 @contextmanager

@@ -136,16 +136,22 @@ class LocalWal:
     def reaches(self, position: int) -> bool:
         """True if valid records are shown to lead up to `position` without a gap.
 
-        Segments are synced when they are full, so the last two suffice, if a record begins there.
+        Segments are synced when they are full, so only the last one needs verifying. The scan must
+        start at a record before it, because `pg_waldump` skips the rest of an earlier record.
         """
-        last = (position - 1) // self.size
-        for start in sorted({max(self.scan_start, (last - 1) * self.size), self.scan_start})[::-1]:
-            span = "-s", text_of(start), "-e", text_of(position)
-            names = self.name_of(start // self.size), self.name_of(last)
-            with suppress(AdminError):
-                self._instance.run("pg_waldump", "-q", "-p", str(self.directory), *span, *names)
-                return True
-        return False
+        boundary = (position - 1) // self.size * self.size
+        recent = boundary - self.size
+        can_skip = recent > self.scan_start and self._is_valid(recent, boundary, "-n", "1")
+        return self._is_valid(recent if can_skip else self.scan_start, position)
+
+    def _is_valid(self, start: int, end: int, *options: str) -> bool:
+        span = "-s", text_of(start), "-e", text_of(end), *options
+        names = self.name_of(start // self.size), self.name_of((end - 1) // self.size)
+        try:
+            self._instance.run("pg_waldump", "-q", "-p", str(self.directory), *span, *names)
+        except AdminError:
+            return False
+        return True
 
     def replay_start(self) -> int:
         """Return the position at which the next start begins replay."""
