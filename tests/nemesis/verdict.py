@@ -276,12 +276,21 @@ def disturbances(record: Record, window: Span) -> int:
     return sum(1 for change in record.changes if window.begin < change.at < window.end)
 
 
-def holding(record: Record) -> set[str]:
-    """The nodes whose kernel has a VIP now."""
+def _held_now(record: Record) -> set[tuple[str, str]]:
     held: set[tuple[str, str]] = set()
     for change in record.changes:
         held ^= {(change.node, change.vip)}
-    return {node for node, _ in held}
+    return held
+
+
+def holding(record: Record) -> set[str]:
+    """The nodes whose kernel has a VIP now."""
+    return {node for node, _ in _held_now(record)}
+
+
+def holds_all(record: Record, node: str) -> bool:
+    """Whether that node's kernel has every VIP now."""
+    return {(node, vip) for vip in record.vips} <= _held_now(record)
 
 
 def outage_s(record: Record, window: Span) -> float | None:

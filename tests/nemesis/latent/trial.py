@@ -1,8 +1,8 @@
 """Runs one trial: inject latent faults, read `status`, kill the coordinator, and observe.
 
-Whether the failover worked is decided from outside: one node serves the client of the VIP steadily,
-runs the service, and commits rows, as far as the cluster has those. After a change to a file
-that only a starting daemon reads, `status` must first predict the result of a restart.
+Whether the failover worked is decided from outside: one node has all VIPs, serves the client
+steadily, runs the service, and commits rows, as far as the cluster has those. After a change to a
+file that only a starting daemon reads, `status` must first predict the result of a restart.
 """
 
 import json
@@ -22,7 +22,7 @@ from tests.nemesis.latent.fault import Feature
 from tests.nemesis.latent.plan import Trial
 from tests.nemesis.latent.verdict import NO_FAILOVER, READY, Prediction, Verdict
 from tests.nemesis.testbed import START_S, NemesisTestbed
-from tests.nemesis.verdict import holding
+from tests.nemesis.verdict import holding, holds_all
 from tests.nemesis.victims import NotInjectedError
 from watchdog.cli.demo.lab import LabError, TooLateError
 from watchdog.cli.demo.observer import now_ns
@@ -207,7 +207,10 @@ def _successor(testbed: NemesisTestbed, trial: Trial) -> str:
     killed_ns, seconds = now_ns(), FAILOVER_S + trial.delay_s
 
     def working() -> str:
-        name = verdict.steady_server(testbed.look(), killed_ns)
+        record = testbed.look()
+        name = verdict.steady_server(record, killed_ns)
+        if not holds_all(record, name):  # as a last resort, a node without IPv6 serves the others
+            return ""
         is_started = (testbed.home(name) / "agent.started").exists()
         return name if is_started or Feature.SERVICE not in trial.features else ""
 
