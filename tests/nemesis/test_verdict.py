@@ -197,6 +197,9 @@ def test_a_move_is_counted_when_another_node_gets_the_vip() -> None:
     assert verdict.gains(moved, Span(Edge(1601 * MS), Edge(2000 * MS))) == []
     assert verdict.moves(moved, Span(Edge(500 * MS), Edge(2000 * MS)), "alpha") == 1
     assert verdict.holding(moved) == {"beta"}
+    assert not verdict.holds_all(moved, "beta")
+    moved.add(address(1700, "beta", True, VIP6))
+    assert verdict.holds_all(moved, "beta")
 
 
 def test_an_answer_without_an_address_is_a_problem() -> None:
