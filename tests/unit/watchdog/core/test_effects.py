@@ -211,6 +211,17 @@ def test_the_number_of_active_alarms_is_bounded() -> None:
     assert out.alarms["A0"] == "changed"
 
 
+@pytest.mark.parametrize(("active", "is_kept"), [(ALARMS_MAX - 1, True), (ALARMS_MAX, False)])
+def test_a_guardian_alarm_beyond_the_limit_leaves_no_details_behind(active, is_kept) -> None:
+    """Nothing would remove the details of an alarm that never was active."""
+    out = EffectBuffer()
+    for number in range(active):
+        out.alarm(f"A{number}", "x")
+    out.warned("GATE_FAILED", "nft exited with status 1")
+    assert ("GATE_FAILED" in out.alarms) is is_kept
+    assert ("GATE_FAILED" in out.all_alarms.occurrences) is is_kept
+
+
 @pytest.mark.parametrize("command", [Extend, Escalate])
 def test_a_resignation_cancels_the_commands_that_it_would_overtake(command) -> None:
     out = EffectBuffer()

@@ -8,13 +8,27 @@ import json
 import pytest
 
 from tests.unit.watchdog.core.rig import REACH_MS, Rig, alarms, leader, standby
-from tests.unit.watchdog.core.support import TIMING, beacon, hello, inc_of, members, settings
-from tests.unit.watchdog.core.two_node.pair import Pair
+from tests.unit.watchdog.core.support import (
+    TIMING,
+    beacon,
+    hello,
+    inc_of,
+    members,
+    pre_vote,
+    settings,
+)
+from tests.unit.watchdog.core.two_node.pair import Pair, pair_leader
 from watchdog.child import packets
 from watchdog.child.packets import Escalate
+from watchdog.child.resource_api import KEEPER, RUNNER
 from watchdog.conditions.alarms import AlarmName
 from watchdog.core import events as ev
 from watchdog.core.messages import Release, Tenure, Vote
+from watchdog.core.resources import pieces
+from watchdog.resources.postgresql.rules import payload
+from watchdog.resources.postgresql.rules.choice import Candidate
+from watchdog.resources.postgresql.rules.payload import DetachedState, KeeperPayload
+from watchdog.resources.postgresql.rules.server import PrimaryRecord
 from watchdog.status.external import AWAITED
 from watchdog.status.reasons import ReasonCode
 from watchdog.timing.instant import MS, Instant
@@ -53,6 +67,19 @@ def test_a_new_mode_is_reported_as_pending_while_the_peer_is_absent() -> None:
     status = pair.node("a").status()["two_node"]
     assert (status["configured"], status["mode"]) == ("off", "manual")
     assert status["reason"] == "the configured mode takes effect when b is back and agrees"
+
+
+def test_a_mode_is_reported_as_not_agreed_until_the_peer_has_it_too() -> None:
+    rig = Rig(settings(names="ab", two_node="manual"))
+    status = rig.node.status()["two_node"]
+    assert (status["mode"], status["reason"]) == (
+        "off",
+        "this node has not agreed on it with b yet",
+    )
+    rig.said_by["b"] = {"two_node": "manual", "two_node_stored": True}
+    rig.advance(3000)
+    status = rig.node.status()["two_node"]
+    assert (status["mode"], status["reason"]) == ("manual", "")
 
 
 def node(rig: Rig, name: str) -> dict[str, object]:
@@ -311,3 +338,63 @@ def test_a_peer_is_stale_while_its_datagrams_outlast_its_connection() -> None:
     assert rig.node.status()["stale"] == ["b"]
     rig.hear("b", hello("b"))
     assert rig.node.status()["stale"] == []
+
+
+def lose_connection(rig: Rig, **fields) -> None:
+    """Close the connection to b after a last HELLO with `fields`. Its datagrams still arrive."""
+    rig.cut.add("b")
+    rig.hear("b", hello("b", **fields))
+    rig.step(ev.LinkClosed("b", inc_of("b"), "timed out"))
+    rig.hear("b", pre_vote("b"))
+
+
+def payload_of_b(rig: Rig, manager: str = KEEPER) -> str:
+    (found,) = (x.payload for x in rig.node.election_view(manager).others if x.node == "b")
+    return found
+
+
+@pytest.mark.parametrize(
+    ("manager", "is_witness", "term", "expected"),
+    [
+        (KEEPER, False, 7, ""),
+        (KEEPER, False, 8, "state"),
+        (RUNNER, False, 7, "state"),
+        (RUNNER, True, 7, ""),
+        (RUNNER, True, 8, "state"),
+    ],
+)
+def test_a_disconnected_peers_report_from_before_the_election_counts_only_among_runners(
+    manager, is_witness, term, expected
+) -> None:
+    """It may lack the latest record. A runner, unlike a witness, must answer a probe anyway."""
+    rig = leader(settings(members=members("abc", b={"witness": is_witness})))
+    report = {"term": term, "payload": "state", "runner_payload": pieces("state")}
+    rig.hear("b", hello("b", witness=is_witness, **report))
+    assert payload_of_b(rig, manager) == "state"
+    lose_connection(rig, witness=is_witness, **report)
+    assert payload_of_b(rig, manager) == expected
+
+
+RECORD = PrimaryRecord(1, 0xABC, 3, "b")
+PRIMARY = KeeperPayload(RECORD, DetachedState(1, Candidate("b", 0xABC, 3, 0)), reached=99)
+
+
+@pytest.mark.parametrize(
+    ("report", "is_pair", "is_outdated"),
+    [(PRIMARY, False, True), (PRIMARY, True, False), (KeeperPayload(RECORD), False, False)],
+    ids=["primary", "primary of a pair", "no primary"],
+)
+def test_the_wal_position_of_a_stale_primary_is_outdated_except_in_a_pair(
+    report, is_pair, is_outdated
+) -> None:
+    """The primary still accepts writes, but its new positions do not arrive."""
+    rig = pair_leader("manual") if is_pair else standby()
+    text = payload.write(report)
+    lose_connection(rig, payload=text, **rig.said_by.get("b", {}), term=8)
+    for _ in range(3):
+        assert payload_of_b(rig) == text
+        rig.advance(0.4 * REACH_MS)
+        rig.hear("b", pre_vote("b"))
+    assert rig.node.status()["stale"] == ["b"]
+    seen = payload.read(payload_of_b(rig), "b")
+    assert (seen.reached, seen.is_reached_outdated) == (report.reached, is_outdated)

@@ -20,7 +20,7 @@ from watchdog.child.packets import (
 from watchdog.child.resource_api import KEEPER, RUNNER
 from watchdog.conditions import cluster
 from watchdog.conditions.alarms import AlarmName
-from watchdog.core.effects import CommandReply
+from watchdog.core.effects import CommandReply, LogEvent
 from watchdog.core.election.handover import FAILBACK, TransferOffer
 from watchdog.core.election.leadership import LeadershipPhase
 from watchdog.core.events import PreparationReported
@@ -32,6 +32,7 @@ from watchdog.status.reasons import Reason, ReasonCode, ReasonForm
 from watchdog.timing.instant import SECOND
 
 SWITCHOVER = Reason.of(ReasonCode.SWITCHOVER)
+UNHEALTHY = Reason.of(ReasonCode.UNHEALTHY)
 VERDICT = Reason(ReasonCode.CALLED_DEAD, "called dead")
 
 
@@ -128,9 +129,9 @@ class Stopping:
     def report(self, manager=KEEPER, **fields):
         self.rule.reported(PreparationReported(manager=manager, **{"is_needed": True, **fields}))
 
-    def begin(self, ms=0, reason=FAILBACK, **flags):
+    def begin(self, ms=0, reason=FAILBACK, successor="b", **flags):
         flags = {"is_asked": False, "must": False, "is_pausable": False, **flags}
-        assert self.rule.prepare(reason, "b", ready(ms), **flags)
+        assert self.rule.prepare(reason, successor, ready(ms), **flags)
         return self.rule.plan
 
     def finish(self, ms=0, **fields):
@@ -156,6 +157,26 @@ def test_the_pause_after_a_failed_stop_doubles_until_one_succeeds(reason, pause_
         assert stop.finish(ms).is_done
         assert stop.rule.finished(ready(ms)) is None, "the node would resign twice"
         stop.begin(ms, reason)
+
+
+@pytest.mark.parametrize(("reason", "tries_another"), [(UNHEALTHY, True), (FAILBACK, False)])
+def test_only_an_unhealthy_leader_tries_another_successor_during_the_pause(reason, tries_another):
+    stop = Stopping()
+    stop.begin(reason=reason)
+    stop.finish(failure="b lags")
+    assert not stop.begin(1000, reason, "b")
+    assert bool(stop.begin(1000, reason, "c")) is tries_another
+
+
+def test_the_refusal_of_a_second_successor_is_reported_but_does_not_extend_the_pause():
+    stop = Stopping()
+    for ms, successor in ((0, "b"), (1000, "c")):
+        stop.begin(ms, UNHEALTHY, successor)
+        stop.finish(ms, failure=f"{successor} lags")
+        assert stop.alarm.endswith(f"{successor} lags")
+    for successor in "bc":
+        assert not stop.begin(59_999, UNHEALTHY, successor)
+    assert stop.begin(60_000, UNHEALTHY, "c")
 
 
 def test_each_failure_of_the_primary_ends_the_pause_once():
@@ -388,6 +409,22 @@ def test_a_leader_stops_waiting_for_the_advance_votes(cause):
             hear(parts, ms := 8000, term=8, stored_for="b")
     assert parts.handover.take_due_offer(parts.leadership, ready(ms)).target == "b"
     assert parts.handover.offer is None
+
+
+@pytest.mark.parametrize(
+    ("called_dead", "logged"),
+    [
+        ({}, {"reason": "is not eligible: no eth0", "ineligible": "no eth0"}),
+        ({"b": ["a", "c"]}, {"reason": "is called dead by a, c"}),
+    ],
+)
+def test_a_verdict_on_the_successor_is_logged_instead_of_its_own_reason(called_dead, logged):
+    parts = offering()
+    hear(parts, eligible=False, unfit="no eth0")
+    parts.roster.called_dead.update(called_dead)
+    assert parts.handover.take_due_offer(parts.leadership, READY) is None
+    (event,) = taken(parts, LogEvent)
+    assert (event.name, dict(event.fields)) == ("transfer_refused", {"to": "b", **logged})
 
 
 @pytest.mark.parametrize("is_removed", [True, False])

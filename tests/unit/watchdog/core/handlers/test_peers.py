@@ -138,6 +138,17 @@ def test_the_promise_stands_while_the_vote_waits_for_the_disk() -> None:
     assert grants(save_now(rig)) == [("b", 8, 1, True)]
 
 
+def test_a_candidate_that_cannot_hear_of_an_unconfirmed_stop_gets_no_vote_until_it_ends() -> None:
+    """It would start a service that may still run on the other node."""
+    rig = standby()
+    rig.hear("b", hello("b", unreachable=("c",)))
+    rig.hear("c", hello("c", unstopped=True))
+    assert grants(rig.hear("b", vote("b"))) == []
+    assert rig.node.status()["term"] == 7
+    rig.hear("c", hello("c"))
+    assert grants(rig.hear("b", vote("b"))) == [("b", 8, 1, True)]
+
+
 def test_a_vote_and_a_beacon_of_one_round_wait_together() -> None:
     """A re-election in place asks for both immediately, and needs both answers."""
     rig = standby()

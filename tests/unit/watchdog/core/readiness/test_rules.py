@@ -8,12 +8,15 @@ from watchdog.conditions.codes import Code, Severity
 from watchdog.conditions.configuration import REMOVED
 from watchdog.conditions.model import Impact
 from watchdog.core import failover
-from watchdog.core.readiness import external, network, probes, workloads
+from watchdog.core.members.roster import CALLED_DEAD_RANK
+from watchdog.core.readiness import external, members, network, probes, workloads
 from watchdog.core.readiness.evidence import Evidence, Workloads
 from watchdog.status import facts
 from watchdog.status.diagnosis import encoded
 from watchdog.status.external import TOPIC, AddressRow, Holder, encode
 from watchdog.status.postgresql import NodeProblem
+from watchdog.status.reasons import ReasonCode
+from watchdog.status.role import CHECKS, encode_checks
 
 
 def evidence(*published, **fields):
@@ -74,6 +77,35 @@ def test_each_of_many_vips_gets_only_its_share_of_the_probe_rows() -> None:
 @pytest.mark.parametrize(("node", "impact"), [("alpha", Impact.FAILOVER), ("beta", Impact.LEAD)])
 def test_a_restored_server_blocks_every_failover_only_on_the_coordinator(node, impact) -> None:
     (found,) = workloads.problems(evidence(postgresql=[NodeProblem(node, "restored", "why", "")]))
+    assert found.impact is impact
+
+
+def with_check(verdict, on_fail):
+    check = {"name": "web", "verdict": verdict, "on_fail": on_fail, "when": "always"}
+    encoded_checks = encode_checks([check | {"reason": "", "overdue": False}], is_silent=False)
+    return {"facts": {CHECKS: encoded_checks}}
+
+
+@pytest.mark.parametrize(
+    ("fields", "impact"),
+    [
+        pytest.param({}, Impact.NONE, id="healthy"),
+        pytest.param({"rank": (CALLED_DEAD_RANK, 0, 3, 0)}, Impact.FAILOVER, id="called dead"),
+        pytest.param(with_check("down", "release"), Impact.FAILOVER, id="failed check"),
+        pytest.param(with_check("up", "release"), Impact.NONE, id="passing check"),
+        pytest.param(with_check("down", "report"), Impact.NONE, id="check that only reports"),
+        pytest.param({"eligible": False}, Impact.FAILOVER, id="ineligible"),
+        pytest.param(
+            {"eligible": False, "reason_code": ReasonCode.DRAINED}, Impact.NONE, id="drained"
+        ),
+    ],
+)
+def test_a_failed_handover_prevents_failover_only_if_the_coordinator_has_failed(
+    fields, impact
+) -> None:
+    cluster = evidence()
+    cluster.coordinator.update(fields, findings=((Code.HANDOVER_FAILED, "b lags"),))
+    (found,) = (one for one in members.problems(cluster) if one.code == Code.HANDOVER_FAILED)
     assert found.impact is impact
 
 

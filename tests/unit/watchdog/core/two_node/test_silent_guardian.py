@@ -1,11 +1,12 @@
 """When a pair's node process gives up on its guardian."""
 
 from dataclasses import replace
+from itertools import count
 
-from tests.unit.watchdog.core.parts import hear
+from tests.unit.watchdog.core.parts import hear, taken
 from tests.unit.watchdog.core.support import parts_of, ready, settings
 from tests.unit.watchdog.core.two_node.pair import pair_leader
-from watchdog.child.packets import Deescalate
+from watchdog.child.packets import CheckReady, Deescalate, Welcome
 from watchdog.core.two_node.silent_guardian import POLLS_MAX, SilentGuardian
 from watchdog.status.reasons import Reason, ReasonCode
 from watchdog.timing.instant import SECOND
@@ -31,4 +32,26 @@ def test_a_guardian_gets_one_second_for_each_poll_however_often_the_node_steps()
         assert not parts.has_exited
         hear(parts, ms)
         watch.tick(ready(ms), may_services_run=False)
+    assert parts.has_exited
+
+
+def test_only_polls_that_the_guardian_misses_in_a_row_end_the_process():
+    parts = parts_of(given=settings(names="ab", two_node="fence"))
+    parts.deciding_vote.mode = "fence"
+    parts.guardian.welcomed(Welcome(0, off_clean=False))
+    watch, seconds = SilentGuardian(parts), count()
+
+    def polls_in_a_second():
+        ms = next(seconds) * 1000
+        hear(parts, ms)
+        watch.tick(ready(ms), may_services_run=False)
+        return len(taken(parts, CheckReady))
+
+    assert polls_in_a_second() == 0
+    for _ in range(3):
+        parts.guardian.answered()
+        assert polls_in_a_second() == 1
+        assert sum(polls_in_a_second() for _ in range(POLLS_MAX - 1)) == 0
+        assert not parts.has_exited
+    polls_in_a_second()
     assert parts.has_exited
