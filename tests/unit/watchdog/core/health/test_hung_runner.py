@@ -53,6 +53,25 @@ def test_nothing_is_killed_without_a_safe_successor(peers):
     assert leads_after(coordinator(KILLABLE, FAILED, peers=peers), 7000)
 
 
+@pytest.mark.parametrize(("relayed", "stays"), [(("c",), False), ((), True)])
+def test_a_successor_that_only_another_member_reaches_is_enough(relayed, stays):
+    rig = coordinator(KILLABLE, peers={"eligible": False, "relayed": relayed})
+    rig.cut.add("c")
+    rig.step(FAILED)
+    assert leads_after(rig, 4900)
+    assert leads_after(rig, 1300) is stays
+
+
+def test_an_unreachable_node_is_not_a_successor():
+    rig = coordinator(KILLABLE)
+    rig.said_by["b"]["eligible"] = False
+    rig.cut.add("c")
+    rig.step(FAILED)
+    assert leads_after(rig, 7000)
+    rig.cut.clear()
+    assert not leads_after(rig, 1300)
+
+
 def test_a_runner_that_reports_gets_the_time_limit_of_the_handover():
     rig = coordinator(KILLABLE, FAILED, preparation_ns=9 * 10**9)
     for _ in range(2):

@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 
 from tests.unit.watchdog.core.rig import (
+    REACH_MS,
     VOTE_WAIT_MS,
     Rig,
     all_of,
@@ -465,6 +466,27 @@ def test_a_leader_yields_to_a_node_with_fewer_dead_vip_interfaces() -> None:
     rig.step(VipLinksChanged(2, is_missing=False, why="both"))
     rig.advance(SETTLES_MS + BEACON_MS)
     assert rig.parts.leadership is None
+
+
+@pytest.mark.parametrize(("relayed", "moves"), [(("c",), True), ((), False)])
+def test_a_coordinator_with_a_veto_yields_to_a_node_that_only_a_peer_reaches(
+    relayed: tuple[str, ...], moves: bool
+) -> None:
+    """It cannot offer that node a handover, so it resigns without a successor."""
+    rig = leader()
+    rig.said_by["b"] = {"eligible": False, "startup": "over", "relayed": relayed}
+    rig.said_by["c"] = {"startup": "over"}
+    rig.advance(2 * BEACON_MS)
+    rig.cut.add("c")
+    rig.advance(2 * REACH_MS)
+    veto(rig)
+    rig.advance(VETO_SETTLES_NS / MS - 1)
+    assert phase(rig) == "escalated"
+    effects = rig.advance(2)
+    assert (phase(rig) != "escalated") is moves
+    assert sent(effects, Transfer) == []
+    releases = {(message.successor, message.reason) for _, message in sent(effects, Release)}
+    assert releases == ({(None, "unhealthy: upstream: silent")} if moves else set())
 
 
 def test_a_coordinator_keeps_its_vip_while_no_other_node_is_ready() -> None:

@@ -3,10 +3,13 @@
 import pytest
 
 from tests.unit.watchdog.core.rig import alarms, leader, phase
-from tests.unit.watchdog.core.support import settings
+from tests.unit.watchdog.core.support import hello, settings
+from tests.unit.watchdog.core.two_node.pair import pair_leader
 from watchdog.child.resource_api import ResourceReport
 from watchdog.conditions.alarms import AlarmName
 from watchdog.core import events as ev
+from watchdog.core.maintenance import PAUSE
+from watchdog.core.messages import MaintenanceEntry
 from watchdog.resources.postgresql.rules import payload
 from watchdog.resources.postgresql.rules.choice import Candidate
 from watchdog.resources.postgresql.rules.payload import DetachedState, KeeperPayload
@@ -104,6 +107,27 @@ def test_the_peers_learn_that_the_primary_is_down_and_its_node_does_not_stand_ag
     assert not published(rig).has_primary(RECORD)
     assert published(rig).reached == PRIMARY.reached
     assert not rig.node.hello().eligible
+
+
+def test_a_pause_keeps_a_dead_primary_in_place_until_it_ends():
+    rig = coordinator()
+    rig.hear("c", hello("c", work=(MaintenanceEntry(PAUSE, None, 5, "c", 2000, 0, "root", ""),)))
+    assert leads_after(rig, 3, 9, has_exited=True)
+    assert AlarmName.HANDOVER_FAILED not in alarms(rig)
+    rig.advance(2000)
+    assert not leads_after(rig, 10, 10, has_exited=True)
+
+
+@pytest.mark.parametrize(
+    ("mode", "is_ready", "state"),
+    [(None, True, Unattended.FAILING), (None, False, None), ("manual", True, None)],
+)
+def test_a_failing_primary_is_published_unless_in_a_pair_or_never_ready(mode, is_ready, state):
+    rig = pair_leader(mode) if mode else leader()
+    epoch = rig.node.election_view().epoch if is_ready else 0
+    rig.step(ev.ResourceReported(ResourceReport(payload=payload.write(PRIMARY), ready_epoch=epoch)))
+    assert leads_after(rig, 3, 9, has_exited=True)
+    assert published(rig).unattended is state
 
 
 def synchronous_coordinator():
