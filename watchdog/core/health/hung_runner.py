@@ -154,15 +154,14 @@ class HungRunner:
         if self._is_hung and has_indirect_candidate(self._parts.ctx, now):
             return True
         return any(
-            roster.is_candidate(name, now) and self._is_working(name, now)
+            roster.is_candidate(name, now) and self._is_working(name)
             for name in roster.peers
             if name not in roster.called_dead
         )
 
-    def _is_working(self, name: str, now: Instant) -> bool:
-        roster, hello = self._parts.roster, self._parts.roster.peers[name].hello
-        if hello is None or not roster.is_reachable(name, now):
-            return False
+    def _is_working(self, candidate: str) -> bool:
+        hello = self._parts.roster.peers[candidate].hello
+        assert hello is not None, "a candidate has said HELLO"
         return not any(code in STALLS for code, _ in hello.findings or ())
 
     def _may_skip(self, now: Instant) -> bool:
