@@ -13,7 +13,7 @@ import pytest
 from harness import fork_server
 from harness.cluster import SystemCluster, run_cluster
 from harness.databases import Databases
-from tests.system.operator_actions import configure, members_only, restart
+from tests.system.operator_actions import configure, members_only, restart, wait_switchover_ready
 from watchdog.cli.demo.lab import VIP
 from watchdog.cli.demo.scenario import ASK_MS
 
@@ -281,10 +281,15 @@ def test_an_added_node_becomes_the_primary_and_the_old_one_follows_it() -> None:
                 cluster.start("gamma")
                 site.run("beta", f"node add {site.at('gamma')} --wait")
                 wait_for_row("gamma", 1)
+            cluster.cluster.names = (*site.first, "gamma")
+            wait_switchover_ready(cluster, "beta", "gamma", PATIENCE_S)
             site.run("beta", "switchover gamma --wait")
             assert databases.name_at(VIP) == "gamma"
             wait_for_row("alpha", 2)
             wait_for_row("beta", 3)
+            # A standby can show a new row before its node reports that it follows the new primary.
+            for name in site.first:
+                wait_switchover_ready(cluster, "beta", name, PATIENCE_S)
             assert "stop PostgreSQL" in site.run("beta", "node remove gamma")
             assert databases.name_at(VIP) in site.first
             wait_for_row("alpha", 4)
