@@ -30,7 +30,7 @@ SLEEP: Final = "/bin/sleep"
 SLEEP_S: Final = "300"
 PATIENCE_S: Final = 20.0
 _NUMBERS: Final = itertools.count()
-_PTRACE_SEIZE, _PTRACE_CONT, _PTRACE_DETACH = 0x4206, 7, 17
+_PTRACE_SEIZE, _PTRACE_INTERRUPT, _PTRACE_CONT, _PTRACE_DETACH = 0x4206, 0x4207, 7, 17
 
 ACCELERATED: Final = pytest.mark.parametrize(
     "names",
@@ -276,6 +276,18 @@ def unfinished_exit(pid: int) -> Iterator[None]:
     finally:
         os.kill(pid, signal.SIGKILL)
         os.waitpid(thread, 0)
+
+
+@contextlib.contextmanager
+def stopped_thread(thread: int) -> Iterator[None]:
+    """Keep one thread from running, while the rest of its process goes on."""
+    _ptrace(_PTRACE_SEIZE, thread, 0)
+    _ptrace(_PTRACE_INTERRUPT, thread, 0)
+    os.waitpid(thread, 0)
+    try:
+        yield
+    finally:
+        _ptrace(_PTRACE_DETACH, thread, 0)
 
 
 def _ptrace(request: int, task: int, data: int) -> None:

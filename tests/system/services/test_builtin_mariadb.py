@@ -14,6 +14,7 @@ import pytest
 
 from harness.deadlines import until
 from harness.processes import binary
+from tests.system.services.mariadb_deadlock import deadlock
 from tests.system.services.test_replicated_servers import (
     ROWS,
     SMALL,
@@ -119,6 +120,16 @@ class Instance:
             yield client
 
 
+@contextmanager
+def frozen(instance):
+    instance.process.send_signal(signal.SIGSTOP)
+    os.waitid(os.P_PID, instance.process.pid, os.WSTOPPED)  # all of its threads
+    try:
+        yield
+    finally:
+        instance.process.send_signal(signal.SIGCONT)
+
+
 def certify(path, name):
     words = f"-newkey ec -pkeyopt ec_paramgen_curve:P-256 -keyout {path}.key -out {path}.pem"
     words += f" -x509 -nodes -subj /CN=db -addext subjectAltName={name}"
@@ -199,6 +210,30 @@ def test_the_first_commit_of_a_new_primary_waits_for_a_replica(pair):
             new.follow(old)
         old.follow(new)
         assert (writer.wait(WAIT_S), new.health()) == (0, Health.SERVING)
+
+
+def test_a_primary_that_cannot_admit_its_replica_is_deadlocked(pair):
+    primary, replica = pair
+    deadlock(primary.process.pid, primary.sql, replica.sql)
+    try:
+        with primary.session(INSERT, "%semi-sync ACK%"):
+            until("the deadlock", lambda: primary.health() is Health.DEADLOCKED, WAIT_S)
+            assert replica.sql(ROWS) == "0"
+    finally:
+        primary.kill()
+        primary.start()
+
+
+def test_a_repeated_follow_does_not_interrupt_a_replica_that_is_connecting(pair):
+    primary, replica = pair
+    replica.sql("STOP SLAVE")
+    with frozen(primary):
+        replica.sql("START SLAVE")
+        connecting = WAITING.format("Connecting to master")
+        thread = until("the I/O thread", lambda: replica.sql(connecting), WAIT_S)
+        replica.follow(primary)
+        assert replica.sql(connecting) == thread
+    primary.sql(INSERT)
 
 
 def test_a_crashed_primary_returns_read_only_with_exactly_its_acknowledged_commits(pair):

@@ -2,11 +2,21 @@
 
 import shutil
 import subprocess
+from functools import partial
 
 import pytest
 
-from tests.system.services.test_agents import MEMBERS, ask, kill, machines, ready, wait_complete
-from tests.system.services.test_replicated_servers import SMALL
+from tests.system.services.mariadb_deadlock import deadlock
+from tests.system.services.test_agents import (
+    MEMBERS,
+    ask,
+    kill,
+    machines,
+    ready,
+    seen_by,
+    wait_complete,
+)
+from tests.system.services.test_replicated_servers import SMALL, WAIT_S
 from watchdog.cli.demo.lab import VIP
 
 pytestmark = pytest.mark.mariadb
@@ -50,13 +60,20 @@ def install(lab):
         data.with_name("my.cnf").write_text(SETTINGS.format(data=data, number=number))
 
 
+def as_client(lab, text, node="gamma", host=VIP):
+    client = f"mariadb --no-defaults -h{host} -uapp -papp app -Ne"
+    return ask(lab, node, *client.split(), text)
+
+
+def as_root(lab, node, text):
+    path = seen_by(lab, node, "/run/mysqld/mysqld.sock")
+    command = "mariadb", "--no-defaults", f"--socket={path}", "-Ne", text
+    return subprocess.check_output(command, text=True, timeout=WAIT_S).strip()
+
+
 def test_mariadb_keeps_its_commits_in_a_switchover_a_crash_and_a_fallback():
     with machines(SERVICE, before_start=install) as lab:
-
-        def sql(text, node="gamma", host=VIP):
-            client = f"mariadb --no-defaults -h{host} -uapp -papp app -Ne"
-            return ask(lab, node, *client.split(), text)
-
+        sql = partial(as_client, lab)
         first, second = ready(lab)
         sql("CREATE TABLE t SELECT 1 AS i")
         wait_complete(lab, first, second)
@@ -81,4 +98,20 @@ def test_mariadb_keeps_its_commits_in_a_switchover_a_crash_and_a_fallback():
         lab.wait(lambda: sql(ROWS, second, "127.0.0.1") == "1,2,3,4")
         for text in ("sesame", "Unknown child"):
             assert not any(text in lab.cluster.log(name) for name in MEMBERS)
+        lab.cluster.expect_one_holder()
+
+
+def test_a_deadlocked_mariadb_is_replaced_and_keeps_its_commits():
+    with machines(SERVICE.replace("synchronous_fallback = true", ""), before_start=install) as lab:
+        sql = partial(as_client, lab)
+        first, second = ready(lab)
+        sql("CREATE TABLE t SELECT 1 AS i")
+        wait_complete(lab, first, second)
+        pid = int(seen_by(lab, first, "/run/db.pid").read_text())
+        deadlock(pid, partial(as_root, lab, first), partial(as_root, lab, second))
+
+        assert sql("INSERT INTO t VALUES (2); SELECT 'committed'") == ""
+        lab.wait(lambda: sql("INSERT INTO t VALUES (3); SELECT 'committed'"))
+        assert sql(ROWS) == "1,3"
+        assert "a deadlock keeps that replica from connecting" in lab.cluster.log(first)
         lab.cluster.expect_one_holder()

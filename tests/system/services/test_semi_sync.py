@@ -1,7 +1,5 @@
 """What `synchronous_fallback` relies on in real MariaDB servers, without a cluster."""
 
-import os
-import signal
 import subprocess
 import tempfile
 from contextlib import ExitStack, closing, contextmanager
@@ -11,7 +9,7 @@ import pytest
 
 from harness.deadlines import until
 from tests.system.services import test_builtin_mariadb
-from tests.system.services.test_builtin_mariadb import INSERT
+from tests.system.services.test_builtin_mariadb import INSERT, frozen
 from tests.system.services.test_replicated_servers import ROWS, WAIT_S, running
 from watchdog.resources.services.mariadb import MariadbServer
 from watchdog.resources.services.rules.fallback import Command
@@ -36,16 +34,6 @@ def _synchronous(pair):
 def fall_back(primary):
     execute(primary)
     assert not execute(primary, Command.STOP_WAITING).is_synchronous
-
-
-@contextmanager
-def frozen(instance):
-    instance.process.send_signal(signal.SIGSTOP)
-    os.waitid(os.P_PID, instance.process.pid, os.WSTOPPED)  # all of its threads
-    try:
-        yield
-    finally:
-        instance.process.send_signal(signal.SIGCONT)
 
 
 @contextmanager

@@ -56,7 +56,9 @@ SELECT state AS obstacle {THREADS} {APPLIERS} AND state RLIKE 'lock|DELAY' LIMIT
 HEALTH: Final = f"""SELECT HEX(@@datadir) AS data_dir, HEX(IFNULL(@@log_bin_basename, '')) AS log,
   @@max_connections AS most, SUM(user NOT IN ('system user', 'event_scheduler')) AS connected,
   SUM(state = 'Waiting for someone to free space') AND SUM(state = 'Commit') AS lacks_space
-  /*M! , @@gtid_binlog_pos AS written */ {THREADS} TRUE"""
+  /*M! , @@gtid_binlog_pos AS written, SUM(state = 'Waiting to finalize termination')
+    AND SUM(command = 'Binlog Dump' AND state = 'starting') AS blocks_replica */ {THREADS} TRUE"""
+"""`blocks_replica`: a replica's new connection waits for the end of its previous one."""
 USER_TABLES: Final = """FROM information_schema.tables
   WHERE table_schema NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')"""
 TABLES: Final = f"SELECT COUNT(*) AS count {USER_TABLES}"
@@ -125,7 +127,10 @@ class MariadbServer:
         self.own_writes: Position = {}
         """The last transaction of each domain at the last sample, if this server is its author."""
         self.source = ""
-        """The host that it replicated from at the last sample; "" unless both threads worked."""
+        """The host that it replicated from at the last sample; "" unless both threads worked.
+
+        A connection that is being opened counts, because interrupting it can deadlock the primary.
+        """
         self.has_given_up = False
         """At the last sample, an error that may pass had ended its I/O thread."""
         self.log_directory: Path | None = None
@@ -145,7 +150,8 @@ class MariadbServer:
         sample = sample_of(status)
         self.obstacle = _obstacle_of(status, sample)
         sample = sample._replace(why=self.obstacle.text)
-        is_replicating = sample.is_receiving and not (sample.is_detached or sample.is_stopped)
+        has_link = not sample.is_detached or status.get("Last_IO_Errno") == "0"
+        is_replicating = sample.is_receiving and has_link and not sample.is_stopped
         self.source = status.get("Master_Host", "") if is_replicating else ""
         may_pass = status.get("Last_IO_Errno", "0") not in ("0", *LASTING_LINK_ERRORS)
         self.has_given_up = may_pass and sample.is_detached and not sample.is_receiving
@@ -177,7 +183,8 @@ class MariadbServer:
         elif row.get("lacks_space") == "1" and "written" in row:  # for example at a quota
             self._obstacle = Health.CANNOT_PERSIST, row["written"]
         if before and before == self._obstacle:
-            return before[0]
+            is_deadlocked = before[0] is Health.AWAITS_REPLICA and row.get("blocks_replica") == "1"
+            return Health.DEADLOCKED if is_deadlocked else before[0]
         is_full = int(row.get("connected", 0)) >= int(row.get("most", CONNECTIONS_MAX))
         return Health.TOO_MANY_CLIENTS if is_full else Health.SERVING
 

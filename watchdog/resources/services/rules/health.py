@@ -28,6 +28,8 @@ class Health(Enum):
     """It has reached its own limit, as would a replica with the same data."""
     AWAITS_REPLICA = "awaits_replica"
     """It refuses or holds writes until a replica is connected, or acknowledges them."""
+    DEADLOCKED = "deadlocked"
+    """It holds writes for a replica whose connection it cannot admit. Only a restart ends that."""
 
     SILENT = "silent"
     """A question is unanswered."""

@@ -26,6 +26,10 @@ TEXTS: Final = {
         "its writes wait for a replica",
         "run `quorumdog service` to see why none replicates",
     ),
+    Health.DEADLOCKED: (
+        "its writes wait for a replica, and a deadlock keeps that replica from connecting",
+        "see docs/reference/mariadb.md#a-deadlocked-primary",
+    ),
     Health.SILENT: ("it does not answer", "check the state of its process with `ps`"),
     Health.DISK_HUNG: ("its disk does not complete writes", "check the storage with `dmesg`"),
 }

@@ -20,6 +20,8 @@ REPLICA_HANG_MS: Final = 30_000
 """Unless writes wait for it. A restart can lose the last writes of a primary that has failed."""
 POSTPONED_MAX_MS: Final = 300_000
 """A deadlocked server can look busy, and servers that all hang may need a restart."""
+DEADLOCK_MS: Final = 5_000
+"""A healthy server shows the same thread states for a moment when a replica reconnects."""
 HANDOVER_MS: Final = CONFIRM_MS + CATCH_UP_MS - 1_000
 """Commits that wait for disk space keep MariaDB from blocking its writes. It is killed before that
 cancels the handover."""
@@ -130,6 +132,8 @@ def _verdict(service: ServiceState, health: Health, found: Findings, others: Oth
     """Return the first reason to keep the server, or COUNTING."""
     is_replaceable = service.state == "promoted" and others.has_successor
     may_wait = service.vitals.unfit_ms < POSTPONED_MAX_MS
+    if health is Health.DEADLOCKED:
+        return Verdict.COUNTING
     if not (health.is_hung or health is Health.CANNOT_PERSIST):
         return Verdict.MOVE_IS_FUTILE
     is_unobserved = service.is_changing and not is_occupied(service)
@@ -152,6 +156,8 @@ def _when_due(service: ServiceState, health: Health, counted_ms: int, others: Ot
         is_needed = service.is_active or others.awaits_replica
         least_ms = 0 if is_needed else REPLICA_HANG_MS
         is_due = counted_ms >= max(service.plan.hang_timeout_ms, least_ms)
+    elif health is Health.DEADLOCKED:
+        is_due = counted_ms >= DEADLOCK_MS and not service.is_changing
     else:
         is_due = counted_ms >= HANDOVER_MS and others.has_every_write and not service.is_changing
     return Verdict.KILL if is_due else Verdict.COUNTING

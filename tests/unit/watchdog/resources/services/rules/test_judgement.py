@@ -21,6 +21,7 @@ READY = Others(has_copy=True, has_successor=True, has_every_write=True)
 SILENT = Findings(Health.SERVING, unanswered_ms=5_000, is_logged=True)
 STALLED = Findings(Health.SERVING, disk_wait_ms=5_000, is_logged=True)
 FULL = Findings(Health.CANNOT_PERSIST)
+DEADLOCKED = Findings(Health.DEADLOCKED, is_working=True, is_logged=True)
 
 
 def fate(service, found, others, *, is_paused=False, times=range(0, 310_000, 500)):
@@ -50,6 +51,14 @@ FATES = {
     "full, and no handover": (OCF, FULL, READY, 6),
     "full, and ahead": (OCF, FULL, READY._replace(has_every_write=False), Verdict.COUNTING),
     "full and alone": (REDIS, FULL, Others(), Verdict.NO_SUCCESSOR),
+    "deadlocked": (MARIADB, DEADLOCKED, READY, 5),
+    "deadlocked, without a successor or hang_timeout": (OCF, DEADLOCKED, Others(), 5),
+    "deadlocked during a demotion": (
+        MARIADB._replace(phase=phases.Demoting(), job=AgentJob("demote")),
+        DEADLOCKED,
+        READY,
+        Verdict.COUNTING,
+    ),
     "wrong password": (REDIS, Findings(Health.UNKNOWN), READY, Verdict.NO_SYMPTOM),
 }
 
@@ -59,7 +68,9 @@ def test_a_server_is_killed_only_if_that_can_help(service, found, others, expect
     assert fate(service, found, others) == expected
 
 
-@pytest.mark.parametrize("health", [x for x in Health if x.is_symptom and not x.is_unfit])
+@pytest.mark.parametrize(
+    "health", [x for x in Health if x.is_symptom and not x.is_unfit and x is not Health.DEADLOCKED]
+)
 def test_a_server_whose_trouble_would_follow_its_clients_is_kept(health):
     assert fate(REDIS, Findings(health), READY) is Verdict.MOVE_IS_FUTILE
 
@@ -73,6 +84,7 @@ def test_a_long_overload_shortens_no_wait_for_a_later_symptom():
 
 def test_nothing_is_killed_during_a_pause():
     assert fate(REDIS, SILENT, READY, is_paused=True) is Verdict.PAUSED
+    assert fate(MARIADB, DEADLOCKED, READY, is_paused=True) is Verdict.PAUSED
 
 
 def test_a_stall_of_the_runner_does_not_count_against_the_server():
