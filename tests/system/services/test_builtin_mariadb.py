@@ -214,25 +214,31 @@ def test_the_first_commit_of_a_new_primary_waits_for_a_replica(pair):
 
 def test_a_primary_that_cannot_admit_its_replica_is_deadlocked(pair):
     primary, replica = pair
-    deadlock(primary.process.pid, primary.sql, replica.sql)
     try:
+        deadlock(primary.process.pid, primary.sql, replica.sql)
         with primary.session(INSERT, "%semi-sync ACK%"):
             until("the deadlock", lambda: primary.health() is Health.DEADLOCKED, WAIT_S)
             assert replica.sql(ROWS) == "0"
+            primary.sql("SET GLOBAL rpl_semi_sync_master_timeout = 10000")  # MariaDB's default
+            assert primary.health() is Health.AWAITS_REPLICA
     finally:
         primary.kill()
+        replica.sql("STOP SLAVE")
         primary.start()
 
 
-def test_a_repeated_follow_does_not_interrupt_a_replica_that_is_connecting(pair):
+def test_a_repeated_follow_waits_a_moment_for_a_connection_that_is_being_opened(pair):
     primary, replica = pair
     replica.sql("STOP SLAVE")
     with frozen(primary):
         replica.sql("START SLAVE")
         connecting = WAITING.format("Connecting to master")
         thread = until("the I/O thread", lambda: replica.sql(connecting), WAIT_S)
-        replica.follow(primary)
+        with pytest.raises(TimeoutError):
+            replica.run(replica.driver.follow(primary.address), 0.7)
         assert replica.sql(connecting) == thread
+        replica.follow(primary)
+        assert replica.sql(connecting) != thread
     primary.sql(INSERT)
 
 

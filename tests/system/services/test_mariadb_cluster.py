@@ -101,17 +101,31 @@ def test_mariadb_keeps_its_commits_in_a_switchover_a_crash_and_a_fallback():
         lab.cluster.expect_one_holder()
 
 
+def deadlock_with_one_row(lab):
+    """Return the primary and its replica."""
+    first, second = ready(lab)
+    as_client(lab, "CREATE TABLE t SELECT 1 AS i")
+    wait_complete(lab, first, second)
+    pid = int(seen_by(lab, first, "/run/db.pid").read_text())
+    deadlock(pid, partial(as_root, lab, first), partial(as_root, lab, second))
+    return first, second
+
+
 def test_a_deadlocked_mariadb_is_replaced_and_keeps_its_commits():
     with machines(SERVICE.replace("synchronous_fallback = true", ""), before_start=install) as lab:
         sql = partial(as_client, lab)
-        first, second = ready(lab)
-        sql("CREATE TABLE t SELECT 1 AS i")
-        wait_complete(lab, first, second)
-        pid = int(seen_by(lab, first, "/run/db.pid").read_text())
-        deadlock(pid, partial(as_root, lab, first), partial(as_root, lab, second))
-
+        first, _ = deadlock_with_one_row(lab)
         assert sql("INSERT INTO t VALUES (2); SELECT 'committed'") == ""
         lab.wait(lambda: sql("INSERT INTO t VALUES (3); SELECT 'committed'"))
         assert sql(ROWS) == "1,3"
         assert "a deadlock keeps that replica from connecting" in lab.cluster.log(first)
         lab.cluster.expect_one_holder()
+
+
+def test_the_fallback_ends_a_deadlock_without_a_restart():
+    with machines(SERVICE, before_start=install) as lab:
+        first, second = deadlock_with_one_row(lab)
+        assert as_client(lab, "INSERT INTO t VALUES (2); SELECT 'committed'") == "committed"
+        lab.wait(lambda: as_client(lab, ROWS, second, "127.0.0.1") == "1,2")
+        wait_complete(lab, first, second)
+        assert "event=service_failed" not in lab.cluster.log(first)

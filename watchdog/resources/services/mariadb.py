@@ -56,9 +56,12 @@ SELECT state AS obstacle {THREADS} {APPLIERS} AND state RLIKE 'lock|DELAY' LIMIT
 HEALTH: Final = f"""SELECT HEX(@@datadir) AS data_dir, HEX(IFNULL(@@log_bin_basename, '')) AS log,
   @@max_connections AS most, SUM(user NOT IN ('system user', 'event_scheduler')) AS connected,
   SUM(state = 'Waiting for someone to free space') AND SUM(state = 'Commit') AS lacks_space
-  /*M! , @@gtid_binlog_pos AS written, SUM(state = 'Waiting to finalize termination')
-    AND SUM(command = 'Binlog Dump' AND state = 'starting') AS blocks_replica */ {THREADS} TRUE"""
-"""`blocks_replica`: a replica's new connection waits for the end of its previous one."""
+  /*M! , @@gtid_binlog_pos AS written */
+  /*M!100600 , SUM(state = 'Waiting to finalize termination')
+    AND SUM(command = 'Binlog Dump' AND state = 'starting')
+    AND @@rpl_semi_sync_master_timeout > 15000 AS blocks_replica */ {THREADS} TRUE"""
+"""`blocks_replica`: a replica's new connection waits for the end of its previous one, and commits
+will not stop waiting soon by themselves."""
 USER_TABLES: Final = """FROM information_schema.tables
   WHERE table_schema NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')"""
 TABLES: Final = f"SELECT COUNT(*) AS count {USER_TABLES}"
@@ -127,10 +130,7 @@ class MariadbServer:
         self.own_writes: Position = {}
         """The last transaction of each domain at the last sample, if this server is its author."""
         self.source = ""
-        """The host that it replicated from at the last sample; "" unless both threads worked.
-
-        A connection that is being opened counts, because interrupting it can deadlock the primary.
-        """
+        """The host that it replicated from at the last sample; "" unless both threads worked."""
         self.has_given_up = False
         """At the last sample, an error that may pass had ended its I/O thread."""
         self.log_directory: Path | None = None
@@ -150,8 +150,7 @@ class MariadbServer:
         sample = sample_of(status)
         self.obstacle = _obstacle_of(status, sample)
         sample = sample._replace(why=self.obstacle.text)
-        has_link = not sample.is_detached or status.get("Last_IO_Errno") == "0"
-        is_replicating = sample.is_receiving and has_link and not sample.is_stopped
+        is_replicating = sample.is_receiving and not (sample.is_detached or sample.is_stopped)
         self.source = status.get("Master_Host", "") if is_replicating else ""
         may_pass = status.get("Last_IO_Errno", "0") not in ("0", *LASTING_LINK_ERRORS)
         self.has_given_up = may_pass and sample.is_detached and not sample.is_receiving

@@ -49,7 +49,8 @@ REPLICATE: Final = "SET GLOBAL rpl_semi_sync_master_enabled = OFF; START SLAVE"
 ACCESS_DENIED: Final = (1045, 1698, 4151)
 PASSWORD_SIZE_MAX: Final = 96
 PORT_MAX: Final = 65_535
-APPLY_POLL_S: Final = 0.05
+POLL_S: Final = 0.05
+CONNECT_POLLS: Final = 20
 
 
 class MariadbDriver:
@@ -93,6 +94,7 @@ class MariadbDriver:
         server = self._server
         if await self.role() == "promoted":
             raise OSError("it is writable")
+        await self._await_connection(address)
         await server.sample()
         if server.source == address:
             return
@@ -113,6 +115,14 @@ class MariadbDriver:
     def close(self) -> None:
         self._server.close()
 
+    async def _await_connection(self, address: str) -> None:
+        """Give a connection that is being opened a second. Ending it can deadlock the primary."""
+        for _ in range(CONNECT_POLLS):
+            status = await self._server.query("SHOW SLAVE STATUS")
+            if status.get("Master_Host") != address or status["Slave_IO_Running"] in ("Yes", "No"):
+                return
+            await asyncio.sleep(POLL_S)
+
     async def _detach(self, *, may_discard: bool) -> None:
         """End replication once the relay log is applied or, if `may_discard`, cannot be."""
         server = self._server
@@ -122,7 +132,7 @@ class MariadbDriver:
             if may_discard and sample.is_stopped:
                 break
             await server.apply_relay_log()
-            await asyncio.sleep(APPLY_POLL_S if sample.backlog else 0)
+            await asyncio.sleep(POLL_S if sample.backlog else 0)
         await server.query(RESET)
 
 

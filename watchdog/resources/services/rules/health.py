@@ -29,7 +29,7 @@ class Health(Enum):
     AWAITS_REPLICA = "awaits_replica"
     """It refuses or holds writes until a replica is connected, or acknowledges them."""
     DEADLOCKED = "deadlocked"
-    """It holds writes for a replica whose connection it cannot admit. Only a restart ends that."""
+    """It holds writes for a replica whose connection it cannot admit."""
 
     SILENT = "silent"
     """A question is unanswered."""

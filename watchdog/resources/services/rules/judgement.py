@@ -22,6 +22,8 @@ POSTPONED_MAX_MS: Final = 300_000
 """A deadlocked server can look busy, and servers that all hang may need a restart."""
 DEADLOCK_MS: Final = 5_000
 """A healthy server shows the same thread states for a moment when a replica reconnects."""
+DEADLOCK_WITH_FALLBACK_MS: Final = 15_000
+"""The fallback goes first, because it ends the deadlock without a restart."""
 HANDOVER_MS: Final = CONFIRM_MS + CATCH_UP_MS - 1_000
 """Commits that wait for disk space keep MariaDB from blocking its writes. It is killed before that
 cancels the handover."""
@@ -157,7 +159,8 @@ def _when_due(service: ServiceState, health: Health, counted_ms: int, others: Ot
         least_ms = 0 if is_needed else REPLICA_HANG_MS
         is_due = counted_ms >= max(service.plan.hang_timeout_ms, least_ms)
     elif health is Health.DEADLOCKED:
-        is_due = counted_ms >= DEADLOCK_MS and not service.is_changing
+        limit_ms = DEADLOCK_WITH_FALLBACK_MS if service.plan.synchronous_fallback else DEADLOCK_MS
+        is_due = counted_ms >= limit_ms and not service.is_changing
     else:
         is_due = counted_ms >= HANDOVER_MS and others.has_every_write and not service.is_changing
     return Verdict.KILL if is_due else Verdict.COUNTING

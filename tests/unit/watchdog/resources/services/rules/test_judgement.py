@@ -53,6 +53,12 @@ FATES = {
     "full and alone": (REDIS, FULL, Others(), Verdict.NO_SUCCESSOR),
     "deadlocked": (MARIADB, DEADLOCKED, READY, 5),
     "deadlocked, without a successor or hang_timeout": (OCF, DEADLOCKED, Others(), 5),
+    "deadlocked, and its fallback does not help": (
+        MARIADB._replace(plan=replace(MARIADB.plan, synchronous_fallback=True)),
+        DEADLOCKED,
+        READY,
+        15,
+    ),
     "deadlocked during a demotion": (
         MARIADB._replace(phase=phases.Demoting(), job=AgentJob("demote")),
         DEADLOCKED,
