@@ -15,6 +15,7 @@ from watchdog.status.legacy_problems import split_remedy
 PLAN = ServicePlan("db", "", "builtin", "redis", where="promoted", hung_ms=6_000)
 REDIS = ServiceState(PLAN, 1, phases.Promoted())
 MARIADB = REDIS._replace(plan=replace(PLAN, target="mariadb"))
+DEMOTING = MARIADB._replace(phase=phases.Demoting(), job=AgentJob("demote"))
 OCF = REDIS._replace(plan=replace(PLAN, kind="ocf", hung_ms=None))
 REPLICA = ServiceState(PLAN, phase=phases.Running())
 READY = Others(has_copy=True, has_successor=True, has_every_write=True)
@@ -59,12 +60,8 @@ FATES = {
         READY,
         15,
     ),
-    "deadlocked during a demotion": (
-        MARIADB._replace(phase=phases.Demoting(), job=AgentJob("demote")),
-        DEADLOCKED,
-        READY,
-        Verdict.COUNTING,
-    ),
+    "deadlocked during a demotion": (DEMOTING, DEADLOCKED, READY, Verdict.COUNTING),
+    "full during a demotion": (DEMOTING, FULL, READY, Verdict.COUNTING),
     "wrong password": (REDIS, Findings(Health.UNKNOWN), READY, Verdict.NO_SYMPTOM),
 }
 
@@ -79,6 +76,15 @@ def test_a_server_is_killed_only_if_that_can_help(service, found, others, expect
 )
 def test_a_server_whose_trouble_would_follow_its_clients_is_kept(health):
     assert fate(REDIS, Findings(health), READY) is Verdict.MOVE_IS_FUTILE
+
+
+@pytest.mark.parametrize(
+    ("found", "after_ms"), [(SILENT, 4_000), (DEADLOCKED, 5_000), (FULL, 6_000)]
+)
+def test_a_server_is_killed_as_soon_as_its_time_is_up(found, after_ms):
+    """A hang is noticed after 2 s, which count toward its limit of 6 s."""
+    assert fate(MARIADB, found, READY, times=range(0, after_ms, 250)) is Verdict.COUNTING
+    assert isinstance(fate(MARIADB, found, READY, times=range(0, after_ms + 1, 250)), int)
 
 
 def test_a_long_overload_shortens_no_wait_for_a_later_symptom():
