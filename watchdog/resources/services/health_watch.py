@@ -183,6 +183,7 @@ class HealthWatch:
             self._is_disk_unwritable,
             self._is_working,
             self.is_logged,
+            now - self._answered_ms,
         )
 
     def _is_unwritable(self, data: Path) -> bool:

@@ -41,6 +41,7 @@ class Findings(NamedTuple):
     """The server's process uses a CPU, waits for one, or completes disk I/O."""
     is_logged: bool = False
     """The server writes each change to disk, so its memory is not the only copy."""
+    answer_age_ms: int = 0
 
 
 class Others(NamedTuple):
@@ -113,7 +114,7 @@ def judged(
         counted_ms = 0  # a shared stall may end on a replica first
     elif is_same:  # the server may have shared a stall of this process
         counted_ms = old.counted_ms + min(passed_ms, STALL_MS // 2)
-        verdict = _when_due(service, health, counted_ms, others)
+        verdict = _when_due(service, health, counted_ms, found, others)
     return Vitals(health, verdict, began_ms, lasted_ms, counted_ms, now, unfit_ms)
 
 
@@ -153,14 +154,17 @@ def _verdict(service: ServiceState, health: Health, found: Findings, others: Oth
     return Verdict.COUNTING if is_saved or others.has_copy else Verdict.ONLY_COPY
 
 
-def _when_due(service: ServiceState, health: Health, counted_ms: int, others: Others) -> Verdict:
+def _when_due(
+    service: ServiceState, health: Health, counted_ms: int, found: Findings, others: Others
+) -> Verdict:
     if health.is_hung:
         is_needed = service.is_active or others.awaits_replica
         least_ms = 0 if is_needed else REPLICA_HANG_MS
         is_due = counted_ms >= max(service.plan.hang_timeout_ms, least_ms)
     elif health is Health.DEADLOCKED:
         limit_ms = DEADLOCK_WITH_FALLBACK_MS if service.plan.synchronous_fallback else DEADLOCK_MS
-        is_due = counted_ms >= limit_ms and not service.is_changing
+        seen_ms = counted_ms - found.answer_age_ms  # it may have ended since the last answer
+        is_due = seen_ms >= limit_ms and not service.is_changing
     else:
         is_due = counted_ms >= HANDOVER_MS and others.has_every_write and not service.is_changing
     return Verdict.KILL if is_due else Verdict.COUNTING

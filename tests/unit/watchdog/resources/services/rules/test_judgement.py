@@ -87,6 +87,17 @@ def test_a_server_is_killed_as_soon_as_its_time_is_up(found, after_ms):
     assert isinstance(fate(MARIADB, found, READY, times=range(0, after_ms + 1, 250)), int)
 
 
+def test_only_an_answer_from_after_the_limit_kills_a_deadlocked_server():
+    """While a slow request delays the next question, the deadlock may have ended."""
+    service = MARIADB
+    for now in range(0, 20_000, 500):
+        found = DEADLOCKED._replace(answer_age_ms=max(0, now - 4_500))
+        vitals = judgement.judged(service, found, READY, now, is_paused=False)
+        assert vitals.verdict is Verdict.COUNTING
+        service = service._replace(vitals=vitals)
+    assert fate(service, DEADLOCKED, READY, times=[20_000]) == 20
+
+
 def test_a_long_overload_shortens_no_wait_for_a_later_symptom():
     crowded = REDIS._replace(vitals=Vitals(Health.TOO_MANY_CLIENTS, lasted_ms=3_600_000))
     assert fate(crowded, SILENT._replace(is_working=True), READY) >= 300
