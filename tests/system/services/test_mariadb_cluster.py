@@ -17,7 +17,7 @@ from tests.system.services.test_agents import (
     wait_complete,
 )
 from tests.system.services.test_replicated_servers import SMALL, WAIT_S
-from watchdog.cli.demo.lab import VIP
+from watchdog.cli.demo.lab import VIP, TooLateError
 
 pytestmark = pytest.mark.mariadb
 SERVICE = """
@@ -102,19 +102,35 @@ def test_mariadb_keeps_its_commits_in_a_switchover_a_crash_and_a_fallback():
 
 
 def deadlock_with_one_row(lab):
-    """Return the primary and its replica."""
+    """Return the primary, its replica, and the number of fallbacks so far.
+
+    A fallback can mistake these steps for a lost replica, and undo them. They are then repeated.
+    """
     first, second = ready(lab)
     as_client(lab, "CREATE TABLE t SELECT 1 AS i")
-    wait_complete(lab, first, second)
     pid = int(seen_by(lab, first, "/run/db.pid").read_text())
-    deadlock(pid, partial(as_root, lab, first), partial(as_root, lab, second))
-    return first, second
+    for _ in range(3):
+        wait_complete(lab, first, second)
+        before = fallbacks(lab, first)
+        try:
+            deadlock(pid, partial(as_root, lab, first), partial(as_root, lab, second))
+        except TooLateError:
+            if fallbacks(lab, first) == before:
+                raise
+        if fallbacks(lab, first) == before:
+            return first, second, before
+        lab.wait(lambda: not lab.view(first)["list"][0]["fallback"])
+    raise TooLateError("a fallback began before each deadlock")
+
+
+def fallbacks(lab, node):
+    return lab.cluster.log(node).count("event=service_fallback_began")
 
 
 def test_a_deadlocked_mariadb_is_replaced_and_keeps_its_commits():
     with machines(SERVICE.replace("synchronous_fallback = true", ""), before_start=install) as lab:
         sql = partial(as_client, lab)
-        first, _ = deadlock_with_one_row(lab)
+        first, _, _ = deadlock_with_one_row(lab)
         assert sql("INSERT INTO t VALUES (2); SELECT 'committed'") == ""
         lab.wait(lambda: sql("INSERT INTO t VALUES (3); SELECT 'committed'"))
         assert sql(ROWS) == "1,3"
@@ -124,8 +140,9 @@ def test_a_deadlocked_mariadb_is_replaced_and_keeps_its_commits():
 
 def test_the_fallback_ends_a_deadlock_without_a_restart():
     with machines(SERVICE, before_start=install) as lab:
-        first, second = deadlock_with_one_row(lab)
+        first, second, before = deadlock_with_one_row(lab)
         assert as_client(lab, "INSERT INTO t VALUES (2); SELECT 'committed'") == "committed"
+        lab.wait(lambda: fallbacks(lab, first) > before)
         lab.wait(lambda: as_client(lab, ROWS, second, "127.0.0.1") == "1,2")
         wait_complete(lab, first, second)
         assert "event=service_failed" not in lab.cluster.log(first)
