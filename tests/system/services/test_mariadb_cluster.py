@@ -119,12 +119,13 @@ def deadlock_with_one_row(lab):
                 raise
         if fallbacks(lab, first) == before:
             return first, second, before
+        as_root(lab, second, "START SLAVE")
         lab.wait(lambda: not lab.view(first)["list"][0]["fallback"])
     raise TooLateError("a fallback began before each deadlock")
 
 
 def fallbacks(lab, node):
-    return lab.cluster.log(node).count("event=service_fallback_began")
+    return lab.cluster.log(node).count("service=db phase=excluding")
 
 
 def test_a_deadlocked_mariadb_is_replaced_and_keeps_its_commits():
