@@ -61,7 +61,7 @@ class Mariadb(Server):
         return self.is_configured and len(self.process.received) > len(self.data.written)
 
     def respond_to(self, statements: str) -> dict[str, str]:
-        if statements == client.STATUS:
+        if statements in (client.STATUS, "SHOW SLAVE STATUS"):
             return self._status()
         if statements in (client.HEALTH, driver.ROLE):
             return {
