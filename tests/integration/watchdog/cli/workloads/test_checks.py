@@ -8,10 +8,12 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
+from harness.deadlines import until
 from ipc.messages import Reply, bad, ok
 from tests.integration.scripted import ScriptedDaemon
 from tests.unit.watchdog.cli.runs import AS_MYSELF, configured, run
 from watchdog.cli.group import main
+from watchdog.system import procfs
 
 
 def tried(folder: Path, check: str, *more: str) -> Result:
@@ -61,6 +63,7 @@ def test_processes_that_match_are_listed(tmp_path: Path) -> None:
     words = [sys.executable, "-c", "input()", mark]
     children = [subprocess.Popen(words, stdin=subprocess.PIPE) for _ in range(22)]
     try:
+        until("their command lines", lambda: not any(procfs.is_silent(x.pid) for x in children))
         text = f'[check.c]\nprocess = "{sys.executable} -c input() {mark}"\nmin_count = '
         found = tried(tmp_path, f"{text}22")
         assert found.exit_code == 0, found.output
