@@ -100,3 +100,28 @@ def test_a_frozen_primary_is_given_up_without_its_monitor(primary, is_demoting):
 
     assert asyncio.run(primary.suffer(freeze, is_killed)) == "failed"
     assert primary.service.why == "it does not answer"
+
+
+def test_the_replication_id_that_a_new_primary_gives_its_first_replica_is_read_at_once(
+    primary, monkeypatch
+):
+    monkeypatch.setattr("watchdog.resources.services.replication_watch.PERIOD_MS", 3_600_000)
+
+    async def until(is_true):
+        while not is_true():
+            primary.watch.step()
+            await asyncio.sleep(0.01)
+
+    async def story():
+        async with asyncio.timeout(WAIT_S), asyncio.TaskGroup() as tasks:
+            primary.watch.step()
+            watching = tasks.create_task(primary.watch.run())
+            await until(lambda: primary.service.replication.is_known)
+            before = primary.service.replication.received.keys()
+            primary.redis.application.sendall(b"PSYNC ? -1\r\n")
+            await until(lambda: primary.service.reading.acknowledged)
+            watching.cancel()
+        return before, primary.service.replication.received.keys()
+
+    before, after = asyncio.run(story())
+    assert before != after

@@ -58,7 +58,7 @@ T = TypeVar("T")
 PERIOD_MS: Final = 1_000
 URGENT_PERIOD_MS: Final = 50
 """The interval between two readings of the replication position during a handover, and in the first
-`URGENT_MS` of a failover."""
+`URGENT_MS` of a failover, or of a Redis primary without replicas."""
 URGENT_MS: Final = 10_000
 TIMEOUT_S: Final = 10
 NO_ANSWER: Final = "no answer in time"
@@ -233,7 +233,8 @@ class ReplicationWatch:
         is_urgent = planner.catch_up.is_active or any(
             peer.payload and peer.payload.is_catching_up for peer in planner.election.peers
         )
-        is_urgent |= bool(self._service.probe_request and choice and choice.age_ms < URGENT_MS)
+        is_awaited = self._service.probe_request or self._awaits_first_replica
+        is_urgent |= bool(is_awaited and choice and choice.age_ms < URGENT_MS)
         if is_urgent != self._was_urgent:
             self._was_urgent = is_urgent
             self._due.set()
@@ -406,6 +407,16 @@ class ReplicationWatch:
     @property
     def _rank(self) -> DataRank:
         return self._choice.rank if self._choice else DataRank()
+
+    @property
+    def _awaits_first_replica(self) -> bool:
+        """Redis may change its replication ID when the first replica connects.
+
+        No replica can then be verified, or take over, until the new ID has been read.
+        """
+        service = self._service
+        is_primary = service.plan.is_redis and service.status == "promoted"
+        return is_primary and not service.reading.acknowledged
 
     @property
     def _must_apply(self) -> bool:
