@@ -1,4 +1,4 @@
-"""How one real Redis primary is judged, without a cluster."""
+"""How one real Redis primary is read and judged, without a cluster."""
 
 import asyncio
 import signal
@@ -8,11 +8,13 @@ from types import SimpleNamespace
 
 import pytest
 
+from harness.process_lab import until
 from tests.system.services.test_redis_client import Redis
 from tests.system.services.test_replicated_servers import WAIT_S
 from watchdog.plan.services import ServicePlan
+from watchdog.quorum import Weights
 from watchdog.resources.services.redis import RedisServer
-from watchdog.resources.services.replication_watch import ReplicationWatch
+from watchdog.resources.services.replication_watch import URGENT_MS, ReplicationWatch
 from watchdog.resources.services.rules import events, phases, summary
 from watchdog.resources.services.rules.health import Health, Verdict
 from watchdog.resources.services.rules.payload import RunnerInputs, ServicesPayload
@@ -107,11 +109,6 @@ def test_the_replication_id_that_a_new_primary_gives_its_first_replica_is_read_a
 ):
     monkeypatch.setattr("watchdog.resources.services.replication_watch.PERIOD_MS", 3_600_000)
 
-    async def until(is_true):
-        while not is_true():
-            primary.watch.step()
-            await asyncio.sleep(0.01)
-
     async def story():
         async with asyncio.timeout(WAIT_S), asyncio.TaskGroup() as tasks:
             primary.watch.step()
@@ -119,9 +116,30 @@ def test_the_replication_id_that_a_new_primary_gives_its_first_replica_is_read_a
             await until(lambda: primary.service.replication.is_known)
             before = primary.service.replication.received.keys()
             primary.redis.application.sendall(b"PSYNC ? -1\r\n")
-            await until(lambda: primary.service.reading.acknowledged)
+            await until(lambda: bool(primary.service.reading.acknowledged))
             watching.cancel()
         return before, primary.service.replication.received.keys()
 
     before, after = asyncio.run(story())
     assert before != after
+    primary.watch.step()
+    assert not primary.watch._was_urgent
+
+
+def test_a_primary_that_gets_no_replica_is_read_often_only_for_a_while(primary):
+    primary.watch.step()
+    assert primary.watch._was_urgent
+    begun_ms, election = clock.now_ms(), RunnerInputs(1, "a", voters=Weights({"a": 1}), me="a")
+    for passed_ms in range(0, 2 * URGENT_MS, 500):
+        primary.planner.observe(election, begun_ms + passed_ms)
+        primary.planner.decide()
+    primary.watch.step()
+    assert primary.service.status == "promoted"
+    assert not primary.watch._was_urgent
+
+
+def test_the_settings_of_a_primary_are_read_before_it_has_a_replica(primary):
+    primary.redis.say("CONFIG SET appendonly no")
+    primary.watch.step()
+    asyncio.run(primary.watch.poll())
+    assert primary.service.unsafe_settings

@@ -58,7 +58,7 @@ T = TypeVar("T")
 PERIOD_MS: Final = 1_000
 URGENT_PERIOD_MS: Final = 50
 """The interval between two readings of the replication position during a handover, and in the first
-`URGENT_MS` of a failover, or of a Redis primary without replicas."""
+`URGENT_MS` of a failover, or after the promotion of a Redis that has no online replica."""
 URGENT_MS: Final = 10_000
 TIMEOUT_S: Final = 10
 NO_ANSWER: Final = "no answer in time"
@@ -175,7 +175,8 @@ class ReplicationWatch:
         return path
 
     async def _read_settings(self) -> None:
-        if clock.now_ms() < self._settings_ms or self._was_urgent:
+        do_clients_wait = self._was_urgent and not self._awaits_first_replica
+        if clock.now_ms() < self._settings_ms or do_clients_wait:
             return
         self._settings_ms = clock.now_ms() + SETTINGS_PERIOD_MS
         with suppress(OSError):  # the last findings stay, and a silent server has its own alarm
