@@ -27,6 +27,8 @@ from watchdog.resources.postgresql.monitor import ServerMonitor
 from watchdog.system import procfs
 
 OTHER_GROUP = 4242
+UNUSED_USER = 40_000 + os.getpid() % 10_000
+"""Unlike `nobody`, it has no process of another test, whose name hidepid could conceal."""
 STARTED = "select pg_postmaster_start_time()"
 
 
@@ -170,28 +172,29 @@ def test_a_stopped_server_never_hides_its_promotion(make_servers):
 
 
 MAY_RUN = """
-import os, pathlib, pwd, sys
+import os, pathlib, sys
 from watchdog.resources.postgresql import postmaster
-account = pwd.getpwnam(sys.argv[1])
-os.setgroups([]), os.setgid(account.pw_gid), os.setuid(account.pw_uid)
-print(postmaster.may_run(pathlib.Path(sys.argv[2])))
+data = pathlib.Path(sys.argv[1])
+owner = data.stat()
+os.setgroups([]), os.setgid(owner.st_gid), os.setuid(owner.st_uid)
+print(postmaster.may_run(data))
 """
 
 
 @pytest.mark.parametrize("hidepid", [0, 1, 2])
 def test_the_processes_of_other_users_do_not_hide_that_a_server_has_exited(hidepid, make_servers):
-    def may_run(user, data):
+    def may_run(data):
         mount = f'mount -t proc -o hidepid={hidepid} proc /proc && exec "$@"'
-        argv = ["unshare", "-m", "sh", "-c", mount, "-", sys.executable, "-c", MAY_RUN, user, data]
+        argv = ["unshare", "-m", "sh", "-c", mount, "-", sys.executable, "-c", MAY_RUN, data]
         return subprocess.check_output(argv, text=True) == "True\n"
 
     servers = make_servers()
     (other := servers.folder / "other").mkdir()
-    shutil.chown(other, "nobody")
-    assert not may_run("nobody", other)
-    assert may_run("postgres", servers.data("a"))
+    os.chown(other, UNUSED_USER, OTHER_GROUP)
+    assert not may_run(other)
+    assert may_run(servers.data("a"))
     restart_with_other_group(servers)
-    assert may_run("postgres", servers.data("a"))
+    assert may_run(servers.data("a"))
 
 
 def test_no_step_of_an_interrupted_rejoin_keeps_the_keeper_from_finishing_it(
@@ -245,3 +248,18 @@ def test_a_standby_whose_port_the_gate_cannot_block_is_reported_and_not_promoted
             elsewhere.stop("fast")
         wait("the promotion after a restart", lambda: databases.primaries() == {"beta"})
         assert not has_alarm()
+
+
+def test_a_server_that_starts_during_the_scan_does_not_count_as_renamed(make_servers, monkeypatch):
+    """Up to version 15, `postgres` works in its bin directory for a moment."""
+    data = make_servers().data("a")
+    pid, scan = Instance(data).postmaster_pid(), postmaster._working_directories
+    hidden = (data / postmaster.FILE).rename(data / "not yet written")
+
+    def scan_during_the_start():
+        monkeypatch.setattr(postmaster, "_working_directories", scan)
+        hidden.rename(data / postmaster.FILE)
+        return {"/usr/lib/postgresql/15/bin": [pid]}
+
+    monkeypatch.setattr(postmaster, "_working_directories", scan_during_the_start)
+    assert postmaster.find(data).pid == pid

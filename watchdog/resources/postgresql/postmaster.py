@@ -81,7 +81,8 @@ def observe(data: Path) -> Postmaster | Unknown | None:
     and its children may still be running. Raises FileNotFoundError if there is no such directory.
     """
     try:
-        return _observe(data)
+        # The scan is not atomic, and a server that starts meanwhile can look like a renamed one.
+        return _observe(data) if isinstance(first := _observe(data), Unknown) else first
     except FileNotFoundError:
         if (found := _renamed_server(data, _working_directories())) is None:
             raise
