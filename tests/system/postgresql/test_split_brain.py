@@ -185,6 +185,7 @@ def test_it_also_keeps_them_if_each_side_was_told_that_the_other_one_is_off():
     with split_cluster(has_witness=True, on_both_sides=True, is_list_stored=True) as site:
         site.heal()
         site.wait_until_held()
+        site.wait_for_rivals_promotion()  # both sides have stepped down
         site.run("alpha", "rejoin", "--accept-loss")
         site.wait_for_rows("alpha", "1 2")
 
