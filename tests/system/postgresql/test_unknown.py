@@ -263,3 +263,20 @@ def test_a_server_that_starts_during_the_scan_does_not_count_as_renamed(make_ser
 
     monkeypatch.setattr(postmaster, "_working_directories", scan_during_the_start)
     assert postmaster.find(data).pid == pid
+
+
+def test_a_backend_that_exits_during_the_scan_does_not_hide_a_renamed_server(
+    make_servers, monkeypatch
+):
+    data = make_servers().data("a")
+    pid = Instance(data).postmaster_pid()
+    with subprocess.Popen(["true"]) as backend:
+        pass
+    renamed = data.rename(data.with_name("renamed"))
+    monkeypatch.setattr(postmaster, "_is_named", lambda _: True)
+    places = {str(renamed): [backend.pid, pid]}
+    monkeypatch.setattr(postmaster, "_working_directories", lambda: places)
+    try:
+        assert "its server still runs" in str(postmaster.observe(data))
+    finally:
+        renamed.rename(data)

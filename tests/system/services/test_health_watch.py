@@ -1,4 +1,4 @@
-"""How one real Redis primary is read and judged, without a cluster."""
+"""How one real Redis primary is polled and assessed, without a cluster."""
 
 import asyncio
 import signal

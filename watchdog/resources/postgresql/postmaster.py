@@ -81,8 +81,10 @@ def observe(data: Path) -> Postmaster | Unknown | None:
     and its children may still be running. Raises FileNotFoundError if there is no such directory.
     """
     try:
-        # The scan is not atomic, and a server that starts meanwhile can look like a renamed one.
-        return _observe(data) if isinstance(first := _observe(data), Unknown) else first
+        if isinstance(first := _observe(data), Unknown):
+            # The scan is not atomic: a server that starts meanwhile can look like a renamed one.
+            return first if (second := _observe(data)) is None else second
+        return first
     except FileNotFoundError:
         if (found := _renamed_server(data, _working_directories())) is None:
             raise
@@ -120,13 +122,14 @@ def _renamed_server(data: Path, places: Mapping[str, list[int]]) -> Unknown | No
     """Describe a server that was started in `data`, and whose directory has another name now."""
     for place in places.keys() - {"/", str(data.resolve())}:
         # The directory of another program may be on a volume that hangs.
-        if pid := next(filter(_is_named, places[place]), None):
-            with contextlib.suppress(OSError):
+        for pid in filter(_is_named, places[place]):
+            with contextlib.suppress(OSError):  # it may have exited since the scan
                 file = _read_pid_file(Path(f"/proc/{pid}/cwd"))
                 is_listed = file.pid in map(str, places[place])
                 if is_listed and _is_own_file(file, data) and is_alive(int(file.pid)):
                     cause = f"its server still runs, in {place}; rename that back"
                     return Unknown(str(data), cause)
+                break
     return None
 
 
