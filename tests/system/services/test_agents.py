@@ -336,6 +336,8 @@ def test_a_frozen_redis_is_replaced_although_it_has_refused_a_handover() -> None
 
         first, second = ready(lab)
         assert say("incr", "k") == "1"
+        # After a diskless copy, Redis can hold back new writes for a second.
+        lab.wait(lambda: ask(lab, second, "redis-cli", "get", "k") == "1")
         wait_complete(lab, first, second)
         os.kill(int(say("info", "server").partition("process_id:")[2].split()[0]), signal.SIGSTOP)
         lab.cluster.wait("a refusal", lambda: "HANDOVER_FAILED" in lab.cluster.log(first), 20)
