@@ -176,6 +176,7 @@ import os, pathlib, sys
 from watchdog.resources.postgresql import postmaster
 data = pathlib.Path(sys.argv[1])
 owner = data.stat()
+assert owner.st_gid, 'hidepid does not apply to the group root'
 os.setgroups([]), os.setgid(owner.st_gid), os.setuid(owner.st_uid)
 print(postmaster.may_run(data))
 """
@@ -251,7 +252,7 @@ def test_a_standby_whose_port_the_gate_cannot_block_is_reported_and_not_promoted
 
 
 def test_a_server_that_starts_during_the_scan_does_not_count_as_renamed(make_servers, monkeypatch):
-    """Up to version 15, `postgres` works in its bin directory for a moment."""
+    """When it starts, PostgreSQL 15 works in its bin directory for a moment."""
     data = make_servers().data("a")
     pid, scan = Instance(data).postmaster_pid(), postmaster._working_directories
     hidden = (data / postmaster.FILE).rename(data / "not yet written")
@@ -280,3 +281,12 @@ def test_a_backend_that_exits_during_the_scan_does_not_hide_a_renamed_server(
         assert "its server still runs" in str(postmaster.observe(data))
     finally:
         renamed.rename(data)
+
+
+def test_a_second_observation_never_turns_an_unknown_server_into_a_stopped_one(
+    tmp_path, monkeypatch
+):
+    unknown = Unknown(str(tmp_path), "its server still runs")
+    observations = iter([unknown, None])
+    monkeypatch.setattr(postmaster, "_observe", lambda _: next(observations))
+    assert postmaster.observe(tmp_path) == unknown
