@@ -168,6 +168,16 @@ def test_only_an_unhealthy_leader_tries_another_successor_during_the_pause(reaso
     assert bool(stop.begin(1000, reason, "c")) is tries_another
 
 
+@pytest.mark.parametrize(("reason", "is_tried_last"), [(UNHEALTHY, True), (FAILBACK, False)])
+def test_a_refused_failback_does_not_put_the_preferred_node_last_in_a_failover(
+    reason, is_tried_last
+):
+    stop = Stopping()
+    stop.begin(reason=reason)
+    stop.finish(failure="b lags")
+    assert stop.rule.was_refused("b", ready(1000)) is is_tried_last
+
+
 def test_the_refusal_of_a_second_successor_is_reported_but_does_not_extend_the_pause():
     stop = Stopping()
     for ms, successor in ((0, "b"), (1000, "c")):

@@ -3,6 +3,8 @@
 from dataclasses import replace
 from itertools import count
 
+import pytest
+
 from tests.unit.watchdog.core.parts import hear, taken
 from tests.unit.watchdog.core.support import parts_of, ready, settings
 from tests.unit.watchdog.core.two_node.pair import pair_leader
@@ -55,3 +57,40 @@ def test_only_polls_that_the_guardian_misses_in_a_row_end_the_process():
         assert not parts.has_exited
     polls_in_a_second()
     assert parts.has_exited
+
+
+def exits_beside_a_frozen_guardian(mode, *, is_off=False, off_failed=""):
+    parts = parts_of(given=settings(names="ab", two_node=mode))
+    parts.deciding_vote.mode = mode
+    parts.guardian.welcomed(Welcome(0, off_clean=is_off))
+    if off_failed:
+        parts.guardian.failed_to_go_off(0, off_failed)
+    watch = SilentGuardian(parts)
+    for ms in range(0, 2 * POLLS_MAX * 1000, 1000):
+        hear(parts, ms)
+        watch.tick(ready(ms), may_services_run=False)
+        if parts.has_exited:
+            return True
+    return False
+
+
+@pytest.mark.parametrize(("mode", "exits"), [("fence", True), ("gateway", True), ("manual", False)])
+def test_a_node_exits_only_if_its_peer_can_then_take_over_automatically(mode, exits):
+    assert exits_beside_a_frozen_guardian(mode) is exits
+
+
+def test_a_standby_whose_guardian_freezes_after_off_stays_and_is_not_taken_for_dead():
+    assert not exits_beside_a_frozen_guardian("fence", is_off=True)
+
+
+def test_a_node_that_could_not_remove_its_vips_stays_so_that_a_gateway_test_cannot_pass():
+    assert not exits_beside_a_frozen_guardian("gateway", off_failed="the VIP is still there")
+
+
+def test_the_guardian_of_a_working_coordinator_is_not_polled_every_second():
+    rig = pair_leader("fence")
+    watch = SilentGuardian(rig.parts)
+    for _ in range(3):
+        rig.advance(1000)
+        watch.tick(rig.now, may_services_run=False)
+        assert not taken(rig.parts, CheckReady)

@@ -218,6 +218,16 @@ def test_a_withdrawn_power_off_keeps_this_node_ineligible_while_it_may_act(outco
     assert not fencing.parts.deciding_vote.is_held
 
 
+def test_a_node_cannot_lead_until_the_runner_has_answered_a_withdrawn_power_off():
+    """The agent may already be running, and would power off the peer whose vote it relies on."""
+    fencing = powering_off()
+    fencing.rule.peer_heard("b")
+    hear(fencing.parts, 8000)
+    assert fencing.is_busy(8000)
+    fencing.report(8000, "cancelled")
+    assert not fencing.is_busy(8000)
+
+
 def test_the_vips_are_probed_in_the_last_second_of_the_wait():
     fencing = Fencing(has_vip=True)
     wakes = [fencing.rule.next_ns(ready(ms)) for ms in (2000, 5900, 6900)]

@@ -20,6 +20,12 @@ def test_the_reply_waits_until_the_epoch_is_durable() -> None:
     assert sent(rig.feed(act.LedgerSaved(True, ""))) == [ReadyChecked(REQUEST.rid, True, "")]
 
 
+def test_the_reply_is_sent_once_and_does_not_flood_the_node_process() -> None:
+    rig = Rig(policy(**VIP_ONLY)).start()
+    assert sent(rig.say(REQUEST)) == [ReadyChecked(REQUEST.rid, True, "")]
+    assert sent(rig.feed(act.TimerFired())) == []
+
+
 @pytest.mark.parametrize(("epoch", "writes"), [(EPOCH, 0), (EPOCH + 1, 1), (EPOCH - 1, 1)])
 def test_only_the_expected_epoch_is_activated_without_a_write(epoch: int, writes: int) -> None:
     rig = Rig(policy(**VIP_ONLY)).start()

@@ -59,6 +59,13 @@ def test_a_stop_between_two_processes_starts_and_kills_nothing_and_waits_for_the
     assert poll(node, 100) == [STOPPED]
 
 
+def test_the_guardian_outlives_a_crashed_node_process_and_only_restarts_it():
+    node = running()
+    node.on_exited(at(0), 1)
+    assert poll(node, 49) == []
+    assert poll(node, 50) == [act.StartNode()]
+
+
 def test_a_stop_before_the_first_process_exits_at_once():
     node = NodeSupervisor(policy(), at(0))
     node.stop(at(0))
