@@ -13,6 +13,7 @@ from watchdog.resources.postgresql.rules.space import Space, space_of
 
 GIB = 1 << 30
 ROOMY = FIT._replace(disk=FIT.disk._replace(has_space=True))
+UNFIT = FIT._replace(disk=FIT.disk._replace(can_succeed=False))
 
 
 @cases(
@@ -33,6 +34,7 @@ def test_free_space_is_judged_by_the_size_of_the_disk(free, total, space):
     full=({}, True),
     nearly_full=({"server": {"disk": WORKING}}, False),
     one_standby_is_short_of_space=({"c": FIT}, False),
+    that_standby_could_not_take_over=({"c": UNFIT}, True),
     outdated_standby=({"is_alone": True}, False),
     no_standby=({"b": None, "c": None}, False),
 )

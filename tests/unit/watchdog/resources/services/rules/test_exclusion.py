@@ -2,12 +2,13 @@
 
 import pytest
 
+from tests.unit.watchdog.resources.services.rules.guards.support import choice, election, live
 from tests.unit.watchdog.resources.services.rules.test_drbd import connected, plan
 from tests.unit.watchdog.resources.services.rules.test_evidence import StampedCluster
 from tests.unit.watchdog.resources.services.rules.test_record import WitnessedCluster
 from tests.unit.watchdog.resources.services.rules.test_two_nodes import lose_a, pair, take_over
 from watchdog.child.resource_api import PeerFence
-from watchdog.resources.services.rules import drbd
+from watchdog.resources.services.rules import drbd, exclusion
 from watchdog.resources.services.rules.events import SettingsRead
 from watchdog.resources.services.rules.state import PeerDisks
 
@@ -227,3 +228,9 @@ def test_a_crashed_primary_with_unsafe_settings_waits_for_the_operator():
     cluster.away = {"c"}
     cluster.elect("a")
     assert "a promote db" not in cluster.settle() + cluster.settle(10_000)
+
+
+def test_a_pair_announces_its_takeover_time_if_any_one_service_needs_it():
+    needs_it, plain = choice(live(), plan=plan()), choice(live())
+    assert exclusion.announced_takeover_ms([plain, needs_it], election(pair_peer="b"))
+    assert not exclusion.announced_takeover_ms([plain], election(pair_peer="b"))

@@ -126,6 +126,10 @@ def test_commits_wait_again_for_a_replica_that_is_close(reading, known, expected
     assert after(Alone(MARK, 0), reading, known) == expected
 
 
+def test_the_age_of_the_mark_counts_from_when_it_was_read():
+    assert after(Alone(MARK, 9_000), OFF, facts(12_000)) == Resuming()
+
+
 def test_the_position_to_reach_is_read_once_commits_wait():
     assert after(Resuming(), OFF, facts()) == Resuming()
     assert after(Resuming(), ON, facts()) == after(Unread(), ON, facts()) == Confirming(NEW)
@@ -155,6 +159,15 @@ def test_a_new_runner_trusts_neither_the_server_nor_an_unheard_replica():
     for obeys in (True, False):
         state = fallback.observed(fallback.observed(state, facts(obeys=obeys)), alone)
         assert fallback.is_obeyed(state, alone.election) == obeys
+
+
+@pytest.mark.parametrize(("sees", "is_obeyed"), [("a", True), (None, False)])
+def test_an_exclusion_is_not_relied_on_beside_an_older_witness(sees, is_obeyed):
+    election = facts().election
+    replica, witness = election.peers
+    peers = replica, witness._replace(payload=ServicesPayload(sees=sees))
+    state = Fallback(obeying=frozenset("b"))
+    assert fallback.is_obeyed(state, election._replace(peers=peers)) == is_obeyed
 
 
 @pytest.mark.parametrize("change", [{"epoch": 0}, {"phase": phases.Demoting()}])

@@ -8,6 +8,7 @@ from tests.unit.watchdog.resources.postgresql.rules.machine.situations import (
     RECORD,
     SILENT,
     cases,
+    elected,
     leader,
     standby,
 )
@@ -182,3 +183,15 @@ def test_the_primary_allows_for_the_slow_disk_of_a_standby(measured_ms, sent_ms)
 def test_a_limit_that_a_timeout_has_raised_stays_until_replication_works(state, sync_ms):
     watch = watch_after(state.view, watch=DiskWatch(assumed_ms=2000, sync_ms=2000))
     assert watch.assumed_ms == watch.sync_ms == sync_ms
+
+
+@cases(
+    ("changes", "phase", "gives_way"),
+    failover=({}, {}, True),
+    no_other_standby=({"c": None}, {}, False),
+    switchover=({}, {"is_successor": True}, False),
+    stall_may_be_shared=({}, {"is_promoting": True}, False),
+)
+def test_an_elected_standby_with_a_stalled_disk_gives_way_to_another(changes, phase, gives_way):
+    view = with_disk(elected(**{"c": FIT, **changes}).view, STALLED)
+    assert (disks.blocker(view, **phase) is not None) == gives_way

@@ -1,7 +1,9 @@
 """An operator replaces a hung primary."""
 
 from tests.unit.watchdog.resources.postgresql.rules.machine.situations import (
+    CRASHED,
     EPOCH,
+    HELD,
     NOW,
     PRIMARY,
     RECORD,
@@ -58,6 +60,10 @@ def test_force_does_not_interrupt_a_clean_shutdown():
     assert polled(handing_over(phases.ShuttingDown, **LOSSLESS), SILENT).view.is_primary
 
 
+def test_a_switchover_is_not_refused_while_a_silent_primary_may_still_answer():
+    assert not handover.progress(polled(handing_over(phases.Comparing, b=FIT), HUNG)).failure
+
+
 def test_a_refused_switchover_names_a_takeover_that_works():
     a = polled(handing_over(phases.Comparing, b=FIT, eviction=FORCED), HUNG, every_ms=5000)
     assert "takeover --accept-loss" in handover.progress(a).failure
@@ -79,11 +85,17 @@ def test_a_consent_lapses_with_time_and_when_the_primary_recovers():
     assert step(state, events.EvictionExpired()).eviction is None
 
 
+def test_a_forced_switchover_stays_published_before_the_primary_reports_its_hang():
+    assert told(standby(eviction=FORCED), a={"is_hung": False}).eviction == FORCED
+
+
 @cases(
     ("changes", "may_lose"),
     lagging=({}, RECORD),
     no_need=({"lag_max": None}, None),
     forced_without_accepting_loss=({"eviction": FORCED}, None),
+    standby_is_down=({"server": CRASHED}, None),
+    standby_was_restored=({"hold": HELD}, None),
     primary_unreachable=({"a": None}, None),
     keeper_down=({"a": {"published": KEEPER_DOWN}}, None),
     restored=({"a": {"is_restored": True}}, None),

@@ -64,6 +64,7 @@ def test_every_node_knows_the_highest_position_of_the_recorded_primary(state, re
     primary_says_so=standby(a=OUTDATED),
     primary_has_no_keeper=standby(a={"published": KEEPER_DOWN}),
     files_are_older=leader(server=on_disk(CRASHED, position=1), **OUTDATED),
+    files_can_still_grow=leader(poll=on_disk(REFUSING), polls=UNMEASURED),
     reported_end_is_older=standby(a=FINAL | {"reached": 1}, **OUTDATED),
     end_is_not_reported=standby(a=FINAL | {"is_reached_final": False}, **OUTDATED),
     remembered_after_its_loss=orphan(**OUTDATED),

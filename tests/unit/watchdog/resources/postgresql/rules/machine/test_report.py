@@ -9,6 +9,7 @@ from tests.unit.watchdog.resources.postgresql.rules.machine.situations import (
     STANDBY,
     cases,
     leader,
+    orphan,
     standby,
     vary,
 )
@@ -245,3 +246,13 @@ READY = PairReadiness()
 )
 def test_status_learns_why_the_standby_of_a_pair_could_not_take_over(state, expected):
     assert report.pair_readiness(state) == expected
+
+
+@cases(("state", "replicated"), led=(standby(), 0), primary_is_lost=(orphan(), POSITION))
+def test_a_standby_relays_the_confirmed_position_once_a_failover_needs_it(state, replicated):
+    assert sent(vary(state, replicated=POSITION)).replicated == replicated
+
+
+def test_the_peers_learn_of_a_cleared_list_before_it_is_stored():
+    state = leader(policy=CommitPolicy("b"), unpolled_lists=frozenset({""}))
+    assert not sent(state).policy.is_synchronous

@@ -68,6 +68,7 @@ def test_an_unreported_lower_default_makes_the_failover_wait(changes, node):
     incomplete_last_record=({}, [TORN, TORN], False),
     loss_is_accepted=({"may_lose": RECORD}, [], False),
     primary_is_back=({"a": answered("a")}, [], False),
+    primary_has_not_answered_yet=({"a": {}}, [], True),
     was_the_primary_itself=({"record": RECORD._replace(node="b"), "c": None}, [], False),
 )
 def test_a_promotion_first_sees_what_the_backlog_changes(changes, polls, is_checked):

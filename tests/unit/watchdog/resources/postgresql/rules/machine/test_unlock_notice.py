@@ -69,6 +69,10 @@ def test_a_promotion_waits_for_the_withdrawal(state, promotes):
     assert (selection.due_promotion(state) is not None) == promotes
 
 
+def test_a_former_primary_does_not_wait_for_its_own_notice():
+    assert not unlock_notice.is_pending(NOW, vary(STOPPING, b=ECHO).view, RECORD)
+
+
 @cases("is_automatic", server=True, witness=False)
 def test_a_keeper_that_starts_during_a_pause_assumes_a_notice(is_automatic):
     view = elected(is_stopped=True, is_automatic=is_automatic).view
