@@ -7,7 +7,8 @@ from tests.simulation.services.mix import MARIADB, MARIADB_FALLBACK
 from tests.simulation.services.scenarios import TAKEOVER_NS, Scenario, run_scenario
 from watchdog.core.events import Command
 from watchdog.core.maintenance import DRAIN
-from watchdog.timing.instant import SECOND
+from watchdog.resources.services.rules.survey import REMOVED_MS
+from watchdog.timing.instant import MS, SECOND
 
 
 @pytest.fixture
@@ -121,6 +122,70 @@ def test_a_confirming_replica_counts_after_it_has_left_the_record(run):
         primary.machine.power_on()
         assert world.wait_until(lambda: world.primary, 2 * TAKEOVER_NS), world.describe()
         assert last.is_in(world.primary.data.written), world.describe()
+
+    run(story, "3", MARIADB.builtin)
+
+
+def test_removing_the_lost_primary_does_not_end_the_wait_for_its_commits(run):
+    def story(world, primary, confirming, lagging):
+        lagging.is_link_silent = True
+        world.advance(2 * SECOND)
+        confirming.can_start = False
+        confirming.kill()
+        primary.machine.lose_power()
+        world.advance(10 * SECOND)
+        members = lagging.machine.node.node.membership.entries
+        lagging.machine.order_members(tuple(x for x in members if x.name != primary.name))
+        assert not world.wait_until(lambda: world.primary, 20 * SECOND), world.describe()
+        assert len(lagging.machine.node.node.membership.entries) == 2
+        assert f"waiting for {confirming.name}" in world.describe()
+        last = world.checker.lacking(lagging)[-1]
+        lagging.machine.order_members(members)
+        primary.machine.power_on()
+        assert world.wait_until(lambda: world.primary, 2 * TAKEOVER_NS), world.describe()
+        assert last.is_in(world.primary.data.written), world.describe()
+
+    run(story, "3", MARIADB.builtin)
+
+
+def add_again(world, members, removed):
+    """Each scenario must end with the service on all servers."""
+    removed.machine.lose_power()
+    world.advance(5 * SECOND)
+    world.primary.machine.order_members(members)
+    world.advance(2 * SECOND)
+    removed.machine.power_on()
+
+
+@pytest.mark.parametrize("delay_s", [1, 4, 9])
+def test_after_a_replica_is_removed_a_lagging_one_waits_for_the_primary(run, delay_s):
+    def story(world, primary, confirming, lagging):
+        members = primary.machine.node.node.membership.entries
+        lagging.is_link_silent = True
+        world.advance(SECOND)
+        primary.machine.order_members(tuple(x for x in members if x.name != confirming.name))
+        world.advance(delay_s * SECOND)
+        primary.can_start = False
+        primary.kill()
+        last = world.checker.lacking(lagging)[-1]
+        assert not world.wait_until(lambda: world.primary, 20 * SECOND), world.describe()
+        primary.can_start = True
+        assert world.wait_until(lambda: world.primary, 8 * TAKEOVER_NS), world.describe()
+        assert last.is_in(world.primary.data.written), world.describe()
+        add_again(world, members, confirming)
+
+    run(story, "3", MARIADB.builtin)
+
+
+def test_a_removed_replica_does_not_hold_up_failovers_for_ever(run):
+    def story(world, primary, removed, replica):
+        members = primary.machine.node.node.membership.entries
+        primary.machine.order_members(tuple(x for x in members if x.name != removed.name))
+        world.advance(REMOVED_MS * MS + 5 * SECOND)
+        primary.can_start = False
+        primary.kill()
+        assert world.wait_until(lambda: replica.is_primary, TAKEOVER_NS), world.describe()
+        add_again(world, members, removed)
 
     run(story, "3", MARIADB.builtin)
 

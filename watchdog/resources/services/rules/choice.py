@@ -60,6 +60,8 @@ class PromotionChoice(NamedTuple):
     """The agent derives its promotion scores from replication positions, as MariaDB's does."""
     unranked_starts: Mapping[str, int] = {}
     """For each peer of version 0.2.0: its start count when it last ran beside a primary."""
+    removed: Mapping[str, int] = {}
+    """For how long a primary has served since each of these servers left the cluster."""
     # derived anew in each step
     is_disabled: bool = False
     has_quorum: bool = False

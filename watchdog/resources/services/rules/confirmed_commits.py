@@ -18,15 +18,17 @@ def wait(choice: PromotionChoice) -> Blocker | None:
     """Return why an acknowledged commit may be on none of the running replicas.
 
     All commits are on the last primary, and on the replicas taken together, unless a restart has
-    discarded a relay log. A replica confirms commits whether or not the record lists it.
+    discarded a relay log. A replica confirms commits whether or not the record lists it, and the
+    removal of a server from the cluster does not bring its commits to the others.
     This changes no candidate, so released versions agree on who leads.
     """
-    name, record, unread = choice.name, choice.record, _unread(choice)
+    name, record = choice.name, choice.record
+    unread = {*_unread(choice), *({*record.names, *choice.removed} - choice.instances.keys())}
     if not _is_semi_synchronous(choice) or _has_last_commit(choice):
         return None
     replicas = {*choice.instances, *unread} - {record.primary}
     down = ", ".join(sorted(x for x in replicas if x in unread or _is_barred_ahead(choice, x)))
-    restarted = ", ".join(sorted(x for x in replicas - {*unread} if _may_have_lost(choice, x)))
+    restarted = ", ".join(sorted(x for x in replicas - unread if _may_have_lost(choice, x)))
     if record.primary in unread or _has_lost_data(choice, record.primary):
         if restarted:
             return Blocker(Cause.RELAY_LOG_LOST, name, record.primary, restarted)

@@ -158,6 +158,11 @@ class ServiceRecord(NamedTuple):
         """True if the names of replicas may be missing."""
         return OMITTED in self.replicas or not (self.replicas or self.is_alone or self.is_inferred)
 
+    @property
+    def names(self) -> set[str]:
+        """The primary and the replicas, as far as they are named. Some may have been removed."""
+        return {self.primary, *self.replicas} - {"", OMITTED}
+
     def shortened(self) -> "ServiceRecord":
         return self._replace(replicas=(OMITTED,)) if self.replicas else self
 

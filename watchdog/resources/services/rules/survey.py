@@ -2,6 +2,7 @@
 
 import zlib
 from collections.abc import Mapping
+from typing import Final
 
 from watchdog.resources.services.rules import admission, contact, released
 from watchdog.resources.services.rules import record as records
@@ -30,13 +31,17 @@ from watchdog.resources.services.rules.state import (
     Position,
 )
 
+REMOVED_MS: Final = 30_000
+"""How long a removed server may have the only other copy of a commit. It replicates until the last
+lease that it knows of expires, and a listed replica may lack a write for another 8 s."""
+
 
 def refreshed(
     choice: PromotionChoice, kept: Recorder, election: RunnerInputs, now: int, *, is_current: bool
 ) -> PromotionChoice:
     """`is_current` is False if the peer of a two-node cluster may have run alone."""
     newest, passed_ms = kept.newest(election), now - (choice.data.now or now)
-    choice = _with_scoring(choice, election)
+    choice = _with_scoring(_with_removed(choice, election, passed_ms), election)
     choice = _with_instances(choice, newest, election, now)
     choice = with_record(choice, kept.copy._replace(record=kept.wanted), newest, election)
     peer, seat = election.pair_peer, _seat(choice, election)
@@ -57,6 +62,15 @@ def refreshed(
         age_ms=new.age_ms + passed_ms if is_ageing else 0,
         unranked_starts=starts if new.promoted else new.unranked_starts,
     )
+
+
+def _with_removed(
+    choice: PromotionChoice, election: RunnerInputs, passed_ms: int
+) -> PromotionChoice:
+    served_ms = passed_ms if choice.promoted else 0
+    removed = {x: ms + served_ms for x, ms in choice.removed.items() if ms < REMOVED_MS}
+    removed |= dict.fromkeys((*choice.instances, *choice.unread), 0)
+    return choice._replace(removed={x: n for x, n in removed.items() if x not in election.servers})
 
 
 def _with_scoring(choice: PromotionChoice, election: RunnerInputs) -> PromotionChoice:

@@ -63,7 +63,9 @@ def test_mariadb_keeps_a_commit_that_only_a_restarted_replica_has_confirmed():
     assert not why(restarted(G, UNREAD, "starting"), REDIS)
 
 
-def mariadb(*instances, primary="b", replicas="ac", absent=""):
+def mariadb(*instances, primary="b", replicas=None, absent=""):
+    if replicas is None:
+        replicas = "ac" if len(instances) > 2 or "c" in absent else "a"
     plan = replace(MYSQL, kind="builtin", target="mariadb")
     record = ServiceRecord(G, 1, G, primary, tuple(replicas))
     found = choice(*instances, plan=plan, ignores_scores=True, record=record)
@@ -89,6 +91,22 @@ def test_a_restarted_replica_does_not_wait_for_a_primary_of_an_earlier_promotion
 
     assert why(G) == "OLDER_DATA"
     assert not why(EARLIER)
+
+
+@pytest.mark.parametrize(
+    ("facts", "removed", "awaited"),
+    [
+        ({"primary": "x", "replicas": "a", "absent": "c"}, "", "c"),
+        ({"replicas": "ax", "absent": "b"}, "", "x"),
+        ({"replicas": "a", "absent": "b"}, "x", "x"),
+        ({"replicas": "a*", "absent": "b"}, "", None),
+        ({"primary": "", "replicas": "", "absent": "c"}, "", None),
+    ],
+    ids=["primary", "listed replica", "unlisted replica", "shortened record", "no primary yet"],
+)
+def test_removing_a_server_does_not_end_the_wait_for_its_commits(facts, removed, awaited):
+    why = wait(mariadb(live(G, at(8)), **facts)._replace(removed=dict.fromkeys(removed, 0)))
+    assert (why and why.node) == awaited
 
 
 def test_a_primary_that_has_returned_empty_does_not_stand_in_for_an_absent_replica():
