@@ -129,6 +129,26 @@ def _expect_no_promotion(world: PostgresWorld, server: PostgresServer, duration_
         raise Violation(EXPECTATION, f"{server.name} was promoted: {server.describe()}")
 
 
+@scenario("5")
+def primary_is_lost_after_the_removal_of_the_only_current_standby(world, alpha, current, *lagging):
+    """The list is `*`, which has included that standby."""
+    members = alpha.machine.node.node.membership.entries
+    for server in lagging:
+        server.is_cut_off = True
+    world.advance(2 * SECOND)
+    current.machine.lose_power()
+    alpha.machine.order_members(tuple(x for x in members if x.name != current.name))
+    world.advance(5 * SECOND)
+    alpha.machine.lose_power()
+    world.advance(FAILOVER_NS)
+    for server in lagging:
+        _expect_no_promotion(world, server, 0)
+        server.is_cut_off = False
+    alpha.machine.power_on()
+    world.expect_commits(2 * FAILOVER_NS)
+    world.holder.order_members(members)
+
+
 @scenario("2w", standby_count=0, lag_max=12 << 20)
 def backends_of_a_hung_postmaster_exceed_the_lag_limit(world, alpha, beta):
     alpha.instance.is_hung = beta.is_cut_off = True

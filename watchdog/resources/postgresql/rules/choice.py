@@ -320,10 +320,11 @@ def _missing(
         return found if found and name.lower() not in members else [name, *found]
 
     missing: set[str] = set()
+    present_or_former = {*members, *(node for node, _ in aliases)}
     for need, names in last.standby_lists:
         resolved = tuple(node for name in names for node in resolve(name))
         standbys = SynchronousStandbys(need, resolved)
-        missing.update(standbys.missing(nodes, last.record.node, members))
+        missing.update(standbys.missing(nodes, last.record.node, present_or_former))
     return sorted(missing)
 
 

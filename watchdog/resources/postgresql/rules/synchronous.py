@@ -284,7 +284,8 @@ class CommitPolicy(NamedTuple):
     awaits_replay: bool = False
     """A server, database or role default sets `synchronous_commit = remote_apply`."""
     aliases: tuple[tuple[str, str], ...] = ()
-    """The pairs (node name, `application_name`) of the members whose two names differ."""
+    """The pairs (node name, `application_name`) of the members whose two names differ. With `*` in
+    the list it has all standbys, so that a failover knows of one that has been removed since."""
     unlisted: int = 0
     """How many non-members can confirm commits, because they match `*` or use a member's name."""
     earlier: str = ""
@@ -327,7 +328,9 @@ class CommitPolicy(NamedTuple):
         """Return a policy that also holds for the commits that were made under `old`."""
         others = [managed(*one) for one in old.lists - self.lists]
         earlier = covering(others) if others else ""
-        return self._replace(waits=self.waits and old.is_synchronous, earlier=earlier)
+        aliases = tuple(sorted(dict(old.aliases + self.aliases).items()))
+        waits = self.waits and old.is_synchronous
+        return self._replace(waits=waits, aliases=aliases, earlier=earlier)
 
     def with_members(self, standbys: Mapping[str, str], senders: Collection[str]) -> "CommitPolicy":
         """Return a copy of this policy with the members' `application_name`s (`standbys`).
@@ -336,7 +339,8 @@ class CommitPolicy(NamedTuple):
         matches `*` or uses a member's name. A failover never queries non-members, so the policy
         counts as asynchronous if they alone could confirm a commit.
         """
-        aliases = sorted((node, name) for node, name in standbys.items() if name != node)
+        lists_all = ANY_NAME in read(self.names).names
+        aliases = sorted(x for x in standbys.items() if x[0] != x[1] or lists_all)
         outsiders = Counter(map(str.lower, senders)) - Counter(map(str.lower, standbys.values()))
         is_bypassed = outsiders.total() >= read(self.names).need > 0
         listed = {*map(str.lower, read(self.names).names)} - {*map(str.lower, standbys.values())}

@@ -87,7 +87,8 @@ def _current(barrier: PolicyBarrier | None, view: KeeperInputs) -> PolicyBarrier
         policy = policy._replace(waits=False)
     if barrier is None or barrier.policy != policy:
         barrier = PolicyBarrier(policy, server.position)
-    caught_up = [name for name, flushed in server.flushed_by if flushed >= barrier.position]
+    removed = _removed_names(view)
+    caught_up = [x for x, end in server.flushed_by if end >= barrier.position and x not in removed]
     is_passed = barrier.is_passed or synchronous.read(policy.names).is_met_by(caught_up)
     return barrier._replace(is_passed=is_passed)
 
@@ -100,3 +101,10 @@ def _standby_names(view: KeeperInputs) -> dict[str, str]:
         if payload.profile and payload.profile.application_name:
             names[node] = payload.profile.application_name
     return {node: names.get(node) or node for node in members if node != view.node}
+
+
+def _removed_names(view: KeeperInputs) -> set[str]:
+    """A former member may still be connected and match `*`, but no failover can ask it."""
+    present = _standby_names(view)
+    aliases = view.stored.policy.aliases if view.stored.policy else ()
+    return {name for _, name in aliases} - {*present.values()}

@@ -245,6 +245,11 @@ def test_an_unusable_standby_can_show_that_it_holds_no_other_commit(other, node)
     name_may_be_shared=(LastPrimary(A_WROTE, SynchronousStandbys(1, ("two",))), "two", "c"),
     name_is_known_to_be_unique=(LastPrimary(A_WROTE, policies=[CommitPolicy("Two")]), "two", None),
     name_of_another_member=(LastPrimary(A_WROTE, policies=[CommitPolicy("c")]), "c", "c"),
+    removed_member_matched_the_wildcard=(
+        LastPrimary(A_WROTE, policies=[CommitPolicy("*", aliases=(("x", "x"),))]),
+        "b",
+        "c, x",
+    ),
     name_of_a_removed_member=(
         LastPrimary(A_WROTE, policies=[CommitPolicy("old", aliases=(("x", "old"),))]),
         "b",

@@ -20,6 +20,7 @@ from watchdog.resources.postgresql.rules.synchronous import (
 
 OLD, NEW = CommitPolicy("b"), CommitPolicy("c")
 BOTH = NEW._replace(earlier=managed(1, "b"))
+ANY = CommitPolicy("*", aliases=(("b", "b"), ("c", "c")))
 LATER = POSITION + 9
 LOWERED = CRASHED._replace(is_commit_lowered_in_files=True)
 
@@ -54,7 +55,7 @@ def stored_after(state, polls):
     ),
     two_changes=(BOTH, [poll("d")], CommitPolicy("d", earlier=managed(1, "bc"))),
     was_asynchronous=(CommitPolicy(), [poll()] * 2, NEW._replace(waits=False)),
-    has_become_synchronous=(CommitPolicy(), [poll("*"), poll("*", c=POSITION)], CommitPolicy("*")),
+    has_become_synchronous=(CommitPolicy(), [poll("*"), poll("*", c=POSITION)], ANY),
     commit_was_lowered=(NEW, [poll(), LOWERED], NEW._replace(waits=False)),
     lowered_without_a_list=(CommitPolicy(), [poll(""), LOWERED], CommitPolicy()),
     list_was_cleared=(BOTH, [poll("")], CommitPolicy()),
@@ -71,3 +72,15 @@ def test_a_new_primary_inherits_no_list_from_the_record_of_the_old_one():
 def test_a_standby_that_has_caught_up_need_not_stay_connected():
     state = step(leader(policy=OLD), events.Polled(poll(c=POSITION), NOW))
     assert stored_after(state, [poll()]) == NEW
+
+
+@cases(
+    ("flushed", "standbys"),
+    none_has_them=({"b": POSITION - 1}, "bc"),
+    only_the_removed_one_has_them=({"c": POSITION}, "bc"),
+    caught_up=({"b": POSITION}, "b"),
+)
+def test_a_removed_standby_counts_for_a_wildcard_until_another_has_its_commits(flushed, standbys):
+    state = leader(policy=ANY, members=("a", "b"), c=None)
+    stored = stored_after(state, [poll("*", **flushed)] * 2)
+    assert [node for node, _ in stored.aliases] == [*standbys]
