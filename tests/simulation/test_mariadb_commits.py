@@ -168,6 +168,9 @@ def test_after_a_replica_is_removed_a_lagging_one_waits_for_the_primary(run, del
         primary.can_start = False
         primary.kill()
         last = world.checker.lacking(lagging)[-1]
+        assert not world.wait_until(lambda: world.primary, 10 * SECOND), world.describe()
+        lagging.machine.keeper.stop()
+        lagging.machine.keeper.start()
         assert not world.wait_until(lambda: world.primary, 20 * SECOND), world.describe()
         primary.can_start = True
         assert world.wait_until(lambda: world.primary, 8 * TAKEOVER_NS), world.describe()

@@ -67,10 +67,12 @@ def _node_plan(machine: Any) -> SimpleNamespace:
         MemberPlan(x.name, x.address, x.port, x.weight, x.priority, x.witness)
         for x in machine.file.members
     )
+    stored = machine.node and machine.node.node.membership
+    names = {machine.name, *(x.name for x in (stored.present if stored else members))}
     return SimpleNamespace(
         name=machine.name,
         cluster_id=CLUSTER_ID,
-        members=members,
+        members=tuple(x for x in members if x.name in names),
         file_members=members,
         is_witness=not machine.has_services,
         services=(machine.plan,) if machine.has_services else (),

@@ -16,7 +16,7 @@ def required(choice: PromotionChoice) -> list[str]:
     has_restarted = choice.service.plan.has_stamp and not choice.rank.is_live
     is_unrecorded = choice.certainty is Certainty.UNRECORDED and has_restarted
     if choice.rank.newest and (choice.certainty is Certainty.UNKNOWN or is_unrecorded):
-        return [*choice.absent]
+        return choice.unheard
     return [] if choice.admitted else choice.absent_holders
 
 

@@ -106,9 +106,14 @@ class PromotionChoice(NamedTuple):
         return [node for node in self.absent if self.record.may_list(node)]
 
     @property
+    def unheard(self) -> list[str]:
+        """The absent members, and the last primary even if it has been removed."""
+        return sorted({*self.absent, self.record.primary} - {"", *self.instances})
+
+    @property
     def knows_newest_record(self) -> bool:
         is_known = self.certainty is not Certainty.UNKNOWN and not self.unseen
-        return is_known or not (self.absent and self.rank.newest)
+        return is_known or not (self.unheard and self.rank.newest)
 
     @property
     def is_sole_holder(self) -> bool:

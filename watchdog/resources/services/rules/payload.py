@@ -284,6 +284,8 @@ class ServicesPayload(NamedTuple):
     takeover_ms: int = 0
     """In a pair whose primary excludes its replica: for how long after their last contact the
     sender may take over. The state file has the peer's value. Not sent up to 0.5.0."""
+    removed: tuple[str, ...] = ()
+    """Only in the state file: the names in `PromotionChoice.removed`."""
     failed_actions: Mapping[str, str] = {}
     """For each row with a `why`: the action whose error that is, or "". Only for display in
     `status`. Not sent up to 0.5.0."""
@@ -333,10 +335,9 @@ class ServicesPayload(NamedTuple):
             del fields["sees"]
         if self.strays is None:
             del fields["strays"]
-        if not self.takeover_ms:
-            del fields["takeover_ms"]
-        if not self.failed_actions:
-            del fields["failed_actions"]
+        for key in ("takeover_ms", "removed", "failed_actions"):
+            if not fields[key]:
+                del fields[key]
         for key in ("has_stray", "unstopped", "builtin", "fallbacks", "health", "drbd_states"):
             if not fields[key]:
                 del fields[key]
@@ -515,6 +516,7 @@ def read(text: str) -> ServicesPayload | None:
             is_catching_up=found.get("is_catching_up") is True,
             records={name: _copy(*row) for name, row in found.get("records", {}).items()},
             takeover_ms=_typed((0,), [found.get("takeover_ms", 0)])[0],
+            removed=_names(found.get("removed")) or (),
             sees=_typed(("",), [found["sees"]])[0] if "sees" in found else None,
         )
     except (ValueError, TypeError, KeyError, AttributeError, RecursionError):

@@ -91,6 +91,14 @@ class PromotionState(NamedTuple):
     now: int = 0
     decisions: Mapping[str, Decision] = {}
     """For each wanted service, in start order."""
+    stored_removed: tuple[str, ...] = ()
+    """`removed` from the state file, until the first step."""
+
+    @property
+    def removed(self) -> tuple[str, ...]:
+        """The former servers that may still have the only other copy of a commit."""
+        names = (name for choice in self.choices.values() for name in choice.removed)
+        return tuple(sorted({*self.stored_removed, *names}))
 
     @property
     def ineligible(self) -> Blocker | None:
@@ -192,7 +200,9 @@ class PromotionState(NamedTuple):
 def restored(me: str, stored: ServicesPayload) -> PromotionState:
     recorders = {name: recorder.restored(name, copy) for name, copy in stored.records.items()}
     contact = PeerContact(peer_takeover_ms=stored.takeover_ms)
-    return PromotionState(me, stored.ranks, recorders, contact=contact)
+    return PromotionState(
+        me, stored.ranks, recorders, contact=contact, stored_removed=stored.removed
+    )
 
 
 def step(state: PromotionState, event: Event) -> PromotionState:
@@ -286,7 +296,8 @@ def _choice_of(
         if n not in services or services[n].plan.instance != instance
     )
     rank = state.ranks.get(name) or next(renamed, DataRank())
-    return PromotionChoice(state.me, service, LocalData(rank))
+    removed = dict.fromkeys(state.removed, 0)
+    return PromotionChoice(state.me, service, LocalData(rank), removed=removed)
 
 
 def _absent(state: PromotionState, election: RunnerInputs, now: int) -> dict[str, int]:

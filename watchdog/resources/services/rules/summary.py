@@ -118,6 +118,7 @@ def stored_of(planner: ServicePlanner) -> ServicesPayload:
         unstopped=planner.unstopped.shared,
         ranks=planner.promotion.durable_ranks,
         takeover_ms=planner.promotion.contact.peer_takeover_ms,
+        removed=planner.promotion.removed,
         records={
             name: RecordCopy(x.wanted, is_current=x.is_closed)
             for name, x in planner.promotion.recorders.items()

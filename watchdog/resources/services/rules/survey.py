@@ -33,7 +33,8 @@ from watchdog.resources.services.rules.state import (
 
 REMOVED_MS: Final = 30_000
 """How long a removed server may have the only other copy of a commit. It replicates until the last
-lease that it knows of expires, and a listed replica may lack a write for another 8 s."""
+lease that it knows of expires, and a listed replica may lack a write for `cover_ms`. This value
+exceeds their sum with every timing profile."""
 
 
 def refreshed(

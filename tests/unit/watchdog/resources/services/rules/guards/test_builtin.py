@@ -25,6 +25,7 @@ from watchdog.resources.services.rules.confirmed_commits import loss, must_skip_
 from watchdog.resources.services.rules.decision import Verdict
 from watchdog.resources.services.rules.former_primary import must_stay_stopped
 from watchdog.resources.services.rules.payload import ServiceRecord, ServicesPayload, read
+from watchdog.resources.services.rules.record import Certainty
 from watchdog.resources.services.rules.state import AgentVerdict
 
 
@@ -207,3 +208,12 @@ def test_the_noted_domains_reach_the_peers():
     sent = ServicesPayload(ranks={"db": live(recovered=G, domains={"7": 3}).rank})
     assert read(sent.text).ranks == sent.ranks
     assert read(sent.text.replace('"7":3', '"7":"3"')) is None
+
+
+@pytest.mark.parametrize(
+    ("certainty", "why"), [(Certainty.UNKNOWN, "NODES_ABSENT"), (Certainty.CERTAIN, None)]
+)
+def test_a_removed_primary_is_awaited_if_it_may_have_served_unnoticed(certainty, why):
+    found = choice(live(G, at(8)), plan=REDIS, ignores_scores=True, certainty=certainty)
+    assert cause(decided(found._replace(age_ms=60_000)).why) == why
+    assert found.knows_newest_record == (why is None)
