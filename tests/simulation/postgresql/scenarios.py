@@ -5,7 +5,7 @@ The seed decides whether there is a kernel gate, unless the name begins with `th
 """
 
 import errno
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing
 from copy import copy
 from dataclasses import replace
@@ -22,6 +22,7 @@ from tests.simulation.postgresql.wal import RECORD, DataDirectory, Timeline
 from tests.simulation.postgresql.world import PostgresWorld
 from watchdog.core.events import Command, LifecheckReported, SettingsDoubted, Verdict
 from watchdog.core.maintenance import DRAIN, PAUSE
+from watchdog.core.members.membership import MemberEntries
 from watchdog.resources.postgresql.rules import synchronous
 from watchdog.resources.postgresql.rules.server import KeeperRecord, SetupState
 from watchdog.resources.postgresql.rules.synchronous import StandbyList
@@ -129,23 +130,57 @@ def _expect_no_promotion(world: PostgresWorld, server: PostgresServer, duration_
         raise Violation(EXPECTATION, f"{server.name} was promoted: {server.describe()}")
 
 
-@scenario("5")
-def primary_is_lost_after_the_removal_of_the_only_current_standby(world, alpha, current, *lagging):
-    """The list is `*`, which has included that standby."""
-    members = alpha.machine.node.node.membership.entries
-    for server in lagging:
-        server.is_cut_off = True
-    world.advance(2 * SECOND)
-    current.machine.lose_power()
-    alpha.machine.order_members(tuple(x for x in members if x.name != current.name))
+def _remove(world: PostgresWorld, server: PostgresServer) -> MemberEntries:
+    """Return the former members."""
+    members = world.holder.node.node.membership.entries
+    world.holder.order_members(tuple(x for x in members if x.name != server.name))
     world.advance(5 * SECOND)
-    alpha.machine.lose_power()
+    return members
+
+
+def _lose_primary_of(world: PostgresWorld, lagging: Sequence[PostgresServer]) -> None:
+    primary = world.holder
+    primary.lose_power()
     world.advance(FAILOVER_NS)
     for server in lagging:
         _expect_no_promotion(world, server, 0)
         server.is_cut_off = False
-    alpha.machine.power_on()
+    primary.power_on()
     world.expect_commits(2 * FAILOVER_NS)
+
+
+@scenario("5")
+def primary_is_lost_after_the_removal_of_the_only_current_standby(world, alpha, current, *lagging):
+    """The list is `*`, which has included that standby."""
+    for server in lagging:
+        server.is_cut_off = True
+    world.advance(2 * SECOND)
+    current.machine.lose_power()
+    members = _remove(world, current)
+    _lose_primary_of(world, lagging)
+    world.holder.order_members(members)
+
+
+@scenario("5")
+def standby_confirms_commits_after_its_removal(world, alpha, removed, *lagging):
+    members = _remove(world, removed)
+    for server in lagging:
+        server.is_cut_off = True
+    world.advance(2 * SECOND)
+    removed.machine.lose_power()
+    _lose_primary_of(world, lagging)
+    world.holder.order_members(members)
+
+
+@scenario("5")
+def primary_is_replaced_once_a_removed_standby_is_off(world, alpha, removed, *others):
+    members = _remove(world, removed)
+    removed.kill()
+    removed.machine.lose_power()
+    world.advance(70 * SECOND)  # until the primary has noticed
+    alpha.machine.lose_power()
+    world.expect_commits(FAILOVER_NS)
+    world.advance(5 * SECOND)
     world.holder.order_members(members)
 
 

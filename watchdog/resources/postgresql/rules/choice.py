@@ -315,12 +315,13 @@ def _missing(
     for policy in last.policies:
         aliases |= {*policy.aliases, (last.record.node, policy.application_name)}
 
+    present_or_former = {*members, *(node for node, _ in aliases)}
+
     def resolve(name: str) -> list[str]:
-        found = [n for n, alias in aliases if alias.lower() == name.lower() and n in members]
+        found = [node for node, alias in aliases if alias.lower() == name.lower()]
         return found if found and name.lower() not in members else [name, *found]
 
     missing: set[str] = set()
-    present_or_former = {*members, *(node for node, _ in aliases)}
     for need, names in last.standby_lists:
         resolved = tuple(node for name in names for node in resolve(name))
         standbys = SynchronousStandbys(need, resolved)

@@ -39,7 +39,7 @@ class SynchronousStandbys(NamedTuple):
         """Return the absent standbys that may hold a commit that no standby in `answering` has.
 
         The result is empty if too few standbys are absent to have confirmed a commit by themselves.
-        `*` stands for `members`, the nodes with a server. `primary` never counts as a standby.
+        `*` stands for `members`, including former ones. `primary` never counts as a standby.
         """
         if not self.need:
             return ()
@@ -284,8 +284,8 @@ class CommitPolicy(NamedTuple):
     awaits_replay: bool = False
     """A server, database or role default sets `synchronous_commit = remote_apply`."""
     aliases: tuple[tuple[str, str], ...] = ()
-    """The pairs (node name, `application_name`) of the members whose two names differ. With `*` in
-    the list it has all standbys, so that a failover knows of one that has been removed since."""
+    """The pairs (node name, `application_name`) of the members whose two names differ, or of all
+    standbys if the list has `*`. A removed member stays until the others have its commits."""
     unlisted: int = 0
     """How many non-members can confirm commits, because they match `*` or use a member's name."""
     earlier: str = ""
@@ -339,8 +339,7 @@ class CommitPolicy(NamedTuple):
         matches `*` or uses a member's name. A failover never queries non-members, so the policy
         counts as asynchronous if they alone could confirm a commit.
         """
-        lists_all = ANY_NAME in read(self.names).names
-        aliases = sorted(x for x in standbys.items() if x[0] != x[1] or lists_all)
+        aliases = sorted((node, name) for node, name in standbys.items() if name != node)
         outsiders = Counter(map(str.lower, senders)) - Counter(map(str.lower, standbys.values()))
         is_bypassed = outsiders.total() >= read(self.names).need > 0
         listed = {*map(str.lower, read(self.names).names)} - {*map(str.lower, standbys.values())}

@@ -4,12 +4,15 @@ New settings describe only later commits. An earlier one may exist only on a sta
 longer listed, or on none. So the published policy also covers the stored one, until enough of the
 listed standbys have flushed all WAL from before the change. As that is in the state file, it does
 not matter who made the change, or whether the keeper has restarted since. A list that replaces
-an empty one counts as changed only once it is in effect (`list_effect`).
+an empty one counts as changed only once it is in effect (`list_effect`). The removal of a member is
+such a change too, and is complete only once that server can confirm no more commits.
 
 A primary that has stopped answering may have reloaded its files since the last poll. So the policy
 also covers the settings in those files, and the report of a crash already carries them.
 """
 
+from collections import Counter
+from collections.abc import Mapping
 from typing import NamedTuple
 
 from watchdog.resources.postgresql.rules import synchronous
@@ -80,16 +83,20 @@ def is_verified(view: KeeperInputs, *, is_upheld_by_files: bool) -> bool:
 def _current(barrier: PolicyBarrier | None, view: KeeperInputs) -> PolicyBarrier:
     server = view.server
     policy = server.policy.announcing(server.announced_lists)
-    policy = policy.with_members(_standby_names(view), server.senders)
+    standbys = _standby_names(view)
+    policy = policy.with_members(standbys, server.senders)
+    if view.config.is_automatic and synchronous.ANY_NAME in policy.standbys.names:
+        policy = policy._replace(aliases=tuple(sorted(standbys.items())))
     # During a fallback, `pair_primary` awaits the effect, with a barrier of its own.
     has_fallen_back = view.stored.is_alone and view.config.may_fall_back
     if server.policy.names and view.list_effect.is_in_doubt and not has_fallen_back:
         policy = policy._replace(waits=False)
     if barrier is None or barrier.policy != policy:
         barrier = PolicyBarrier(policy, server.position)
-    removed = _removed_names(view)
-    caught_up = [x for x, end in server.flushed_by if end >= barrier.position and x not in removed]
-    is_passed = barrier.is_passed or synchronous.read(policy.names).is_met_by(caught_up)
+    caught_up = [name for name, flushed in server.flushed_by if flushed >= barrier.position]
+    listed = synchronous.read(policy.names)
+    can_removed_confirm = listed.need > 0 and listed.is_met_by(_removed_senders(view, standbys))
+    is_passed = barrier.is_passed or (listed.is_met_by(caught_up) and not can_removed_confirm)
     return barrier._replace(is_passed=is_passed)
 
 
@@ -103,8 +110,8 @@ def _standby_names(view: KeeperInputs) -> dict[str, str]:
     return {node: names.get(node) or node for node in members if node != view.node}
 
 
-def _removed_names(view: KeeperInputs) -> set[str]:
-    """A former member may still be connected and match `*`, but no failover can ask it."""
-    present = _standby_names(view)
+def _removed_senders(view: KeeperInputs, standbys: Mapping[str, str]) -> list[str]:
+    """Return the application names of the former members that are still connected."""
     aliases = view.stored.policy.aliases if view.stored.policy else ()
-    return {name for _, name in aliases} - {*present.values()}
+    removed = Counter(name for node, name in aliases if node not in standbys)
+    return [*(removed & (Counter(view.server.senders) - Counter(standbys.values()))).elements()]

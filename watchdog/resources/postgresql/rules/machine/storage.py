@@ -171,7 +171,9 @@ def _policy(state: KeeperState, record: PrimaryRecord, *, is_alone: bool) -> Com
         policy = commit_policy.published(state.barrier, view, record)
         policy = policy.allowing_for(view.unpolled_lists | start_window.lists(view, view.server))
         has_fallen_back = is_alone and view.config.may_fall_back and policy.is_synchronous
-        return policy_of(policy._replace(waits=False) if has_fallen_back else policy)
+        policy = policy._replace(waits=False) if has_fallen_back else policy
+        needed = tuple((node, name) for node, name in policy.aliases if name != node)
+        return policy_of(policy) or policy_of(policy._replace(aliases=needed))  # if it is too long
     payload = view.payloads.get(record.node)
     if payload is not None and payload.record == record:
         return payload.policy

@@ -250,10 +250,15 @@ def test_an_unusable_standby_can_show_that_it_holds_no_other_commit(other, node)
         "b",
         "c, x",
     ),
+    name_is_shared_with_a_removed_member=(
+        LastPrimary(A_WROTE, policies=[CommitPolicy("s", aliases=(("b", "s"), ("x", "s")))]),
+        "s",
+        "x",
+    ),
     name_of_a_removed_member=(
         LastPrimary(A_WROTE, policies=[CommitPolicy("old", aliases=(("x", "old"),))]),
         "b",
-        "old",
+        "x",
     ),
 )
 def test_every_server_that_may_use_a_listed_name_is_awaited(last, name, awaited):

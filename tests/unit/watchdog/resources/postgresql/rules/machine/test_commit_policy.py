@@ -28,7 +28,7 @@ LOWERED = CRASHED._replace(is_commit_lowered_in_files=True)
 def poll(names="c", position=POSITION, **flushed):
     return PRIMARY._replace(
         policy=CommitPolicy(names), position=position, flushed_by=tuple(flushed.items())
-    )
+    )._replace(senders=(*map(str.lower, flushed),))
 
 
 def stored_after(state, polls):
@@ -78,9 +78,19 @@ def test_a_standby_that_has_caught_up_need_not_stay_connected():
     ("flushed", "standbys"),
     none_has_them=({"b": POSITION - 1}, "bc"),
     only_the_removed_one_has_them=({"c": POSITION}, "bc"),
+    it_can_still_confirm_more=({"b": POSITION, "c": POSITION}, "bc"),
     caught_up=({"b": POSITION}, "b"),
 )
 def test_a_removed_standby_counts_for_a_wildcard_until_another_has_its_commits(flushed, standbys):
     state = leader(policy=ANY, members=("a", "b"), c=None)
     stored = stored_after(state, [poll("*", **flushed)] * 2)
     assert [node for node, _ in stored.aliases] == [*standbys]
+
+
+def test_with_failover_off_a_witness_is_not_taken_for_a_standby():
+    assert not stored_after(leader(is_automatic=False, w={}), [poll("*")]).aliases
+
+
+def test_a_wildcard_policy_is_stored_even_if_the_names_do_not_fit():
+    members = ("a", *(f"{number:060}" for number in range(15)))
+    assert stored_after(leader(members=members), [poll("*")]) == CommitPolicy("*")
