@@ -16,7 +16,8 @@ def required(choice: PromotionChoice) -> list[str]:
     has_restarted = choice.service.plan.has_stamp and not choice.rank.is_live
     is_unrecorded = choice.certainty is Certainty.UNRECORDED and has_restarted
     if choice.rank.newest and (choice.certainty is Certainty.UNKNOWN or is_unrecorded):
-        return choice.unheard
+        # The last primary may have served unnoticed, even if it is no longer a member.
+        return sorted({*choice.absent, choice.record.primary} - {"", *choice.instances})
     return [] if choice.admitted else choice.absent_holders
 
 

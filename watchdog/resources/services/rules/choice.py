@@ -61,7 +61,7 @@ class PromotionChoice(NamedTuple):
     unranked_starts: Mapping[str, int] = {}
     """For each peer of version 0.2.0: its start count when it last ran beside a primary."""
     removed: Mapping[str, int] = {}
-    """For how long a primary has served since each of these servers left the cluster."""
+    """For how long a primary has served since each of these MariaDB servers left the cluster."""
     # derived anew in each step
     is_disabled: bool = False
     has_quorum: bool = False
@@ -106,14 +106,9 @@ class PromotionChoice(NamedTuple):
         return [node for node in self.absent if self.record.may_list(node)]
 
     @property
-    def unheard(self) -> list[str]:
-        """The absent members, and the last primary even if it has been removed."""
-        return sorted({*self.absent, self.record.primary} - {"", *self.instances})
-
-    @property
     def knows_newest_record(self) -> bool:
         is_known = self.certainty is not Certainty.UNKNOWN and not self.unseen
-        return is_known or not (self.unheard and self.rank.newest)
+        return is_known or not (self.absent and self.rank.newest)
 
     @property
     def is_sole_holder(self) -> bool:

@@ -68,6 +68,8 @@ def refreshed(
 def _with_removed(
     choice: PromotionChoice, election: RunnerInputs, passed_ms: int
 ) -> PromotionChoice:
+    if choice.service.plan.engine != "mariadb":
+        return choice._replace(removed={})
     served_ms = passed_ms if choice.promoted else 0
     removed = {x: ms + served_ms for x, ms in choice.removed.items() if ms < REMOVED_MS}
     removed |= dict.fromkeys((*choice.instances, *choice.unread), 0)

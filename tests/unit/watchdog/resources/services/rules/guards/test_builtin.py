@@ -216,4 +216,4 @@ def test_the_noted_domains_reach_the_peers():
 def test_a_removed_primary_is_awaited_if_it_may_have_served_unnoticed(certainty, why):
     found = choice(live(G, at(8)), plan=REDIS, ignores_scores=True, certainty=certainty)
     assert cause(decided(found._replace(age_ms=60_000)).why) == why
-    assert found.knows_newest_record == (why is None)
+    assert found.knows_newest_record, "or the primary could not be added again"

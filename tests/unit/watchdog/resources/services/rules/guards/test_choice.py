@@ -300,7 +300,7 @@ def test_a_record_is_relayed_only_if_no_absent_node_can_have_a_newer_one():
     assert found.knows_newest_record
     assert not found._replace(unseen="b").knows_newest_record
     assert not found._replace(certainty=Certainty.UNKNOWN).knows_newest_record
-    assert choice(live(), live(), certainty=Certainty.UNKNOWN).knows_newest_record
+    assert choice(live(), certainty=Certainty.UNKNOWN).knows_newest_record
     assert choice(live(newest=0), absent={"b": 0}, unseen="b").knows_newest_record
 
 
