@@ -11,6 +11,7 @@ from functools import partial
 
 import pytest
 
+from harness import fork_server
 from harness.cluster import SystemCluster, run_cluster
 from harness.databases import Databases
 from harness.deadlines import until
@@ -23,11 +24,11 @@ TABLE = '[postgresql]\ndata = "{home}/pg"\nfailover = "%s"\n'
 
 @contextmanager
 def site(
-    failover: str, synchronous: str = "", witness: str = "", options: str = ""
+    failover: str, synchronous: str = "", witness: str = "", options: str = "", size: int = 3
 ) -> Iterator[tuple[SystemCluster, Databases]]:
-    """Three nodes, the first with the primary."""
+    """The first node has the primary."""
     nodes = {witness: 'role = "witness"'} if witness else {}
-    with run_cluster(3, start=False, tables=TABLE % failover + options, nodes=nodes) as cluster:
+    with run_cluster(size, start=False, tables=TABLE % failover + options, nodes=nodes) as cluster:
         databases = Databases(cluster, synchronous, witnesses=len(nodes))
         try:
             databases.create()
@@ -264,3 +265,29 @@ def test_an_old_primary_that_is_started_as_a_standby_follows_the_new_one() -> No
         cluster.cluster.interrupt.wait(
             "the old primary", lambda: databases.ask(address, "select max(n) from rows") == "1", 90
         )
+
+
+@pytest.mark.extended
+def test_a_failover_waits_for_a_removed_standby_only_while_it_can_confirm_commits() -> None:
+    with site("auto", "ANY 1 (*)", size=4) as (cluster, databases):
+        first, second, third, removed = cluster.names
+        nodes, wait = cluster.cluster, cluster.cluster.interrupt.wait
+        cluster.wait_healthy(120)
+        argv = nodes.command(first, "node", "remove", removed, "--config", str(nodes.config(first)))
+        done = fork_server.run(argv, timeout=120)
+        assert done.returncode == 0, done.stdout + done.stderr
+        wait("the warning", lambda: "bypassed" in str(cluster.status(second)), 60)
+        assert insert(databases, 1)
+        cluster.cut(first)
+        wait("the refusal", lambda: f"waits for {removed}" in str(cluster.status(second)), 60)
+        cluster.heal(first)
+        wait_for_insert(cluster, databases, 2)
+
+        cluster.stop(removed, 60)
+        databases.fleet.kill(removed)
+        wait("the end of the warning", lambda: "bypassed" not in str(cluster.status(second)), 120)
+        wait_for_insert(cluster, databases, 3)
+        cluster.cut(holder := databases.name_at(VIP))
+        wait_for_insert(cluster, databases, 4)
+        assert databases.name_at(VIP) in {first, second, third} - {holder}
+        expect_rows({1, 2, 3, 4}, rows(databases))

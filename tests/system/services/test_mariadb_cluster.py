@@ -1,6 +1,8 @@
 """The built-in agent without systemd, on two servers and a witness."""
 
+import os
 import shutil
+import signal
 import subprocess
 from functools import partial
 
@@ -16,6 +18,7 @@ from tests.system.services.test_agents import (
     seen_by,
     wait_complete,
 )
+from tests.system.services.test_members import change
 from tests.system.services.test_replicated_servers import SMALL, WAIT_S
 from watchdog.cli.demo.lab import VIP, TooLateError
 
@@ -147,3 +150,28 @@ def test_the_fallback_ends_a_deadlock_without_a_restart():
         lab.wait(lambda: as_client(lab, ROWS, second, "127.0.0.1") == "1,2")
         wait_complete(lab, first, second)
         assert "event=service_failed" not in lab.cluster.log(first)
+
+
+@pytest.mark.extended
+def test_removing_the_lost_primary_does_not_promote_a_replica_that_has_lost_its_relay_log():
+    with machines(SERVICE.replace("synchronous_fallback = true", ""), before_start=install) as lab:
+        sql = partial(as_client, lab)
+        first, second = ready(lab)
+        sql("CREATE TABLE t SELECT 1 AS i")
+        wait_complete(lab, first, second)
+        lab.wait(lambda: sql(ROWS, second, "127.0.0.1") == "1")
+        pid = int(seen_by(lab, second, "/run/db.pid").read_text())
+        os.kill(pid, signal.SIGSTOP)  # so that it is not promoted before its crash
+        lab.cluster.cut(first)
+        kill(lab, second, "/run/db.pid")
+
+        def is_waiting():
+            return "may have discarded acknowledged commits" in lab.view(second)["waiting"]
+
+        lab.wait(is_waiting)
+        change(lab, second, "remove", first)
+        lab.cluster.pause(3)
+        assert is_waiting()
+        lab.command(second, "service", "promote", "db")
+        lab.wait(lambda: sql(ROWS) == "1")
+        lab.cluster.expect_one_holder()

@@ -234,3 +234,4 @@ def test_a_pair_announces_its_takeover_time_if_any_one_service_needs_it():
     needs_it, plain = choice(live(), plan=plan()), choice(live())
     assert exclusion.announced_takeover_ms([plain, needs_it], election(pair_peer="b"))
     assert not exclusion.announced_takeover_ms([plain], election(pair_peer="b"))
+    assert not exclusion.announced_takeover_ms([needs_it], election())
