@@ -94,3 +94,9 @@ def test_with_failover_off_a_witness_is_not_taken_for_a_standby():
 def test_a_wildcard_policy_is_stored_even_if_the_names_do_not_fit():
     members = ("a", *(f"{number:060}" for number in range(15)))
     assert stored_after(leader(members=members), [poll("*")]) == CommitPolicy("*")
+
+
+def test_a_member_is_not_taken_for_a_removed_standby_that_had_the_same_name():
+    shared = CommitPolicy("s", aliases=(("b", "s"), ("c", "s")))
+    state = leader(policy=shared, members=("a", "b"), c=None)
+    assert stored_after(state, [poll("s", s=POSITION)]).aliases == (("b", "s"),)
