@@ -184,11 +184,32 @@ def test_a_removed_replica_does_not_hold_up_failovers_for_ever(run):
     def story(world, primary, removed, replica):
         members = primary.machine.node.node.membership.entries
         primary.machine.order_members(tuple(x for x in members if x.name != removed.name))
-        world.advance(REMOVED_MS * MS + 5 * SECOND)
+        world.advance(30 * SECOND)  # its daemon first takes 7 s to end the replication
         primary.can_start = False
         primary.kill()
         assert world.wait_until(lambda: replica.is_primary, TAKEOVER_NS), world.describe()
         add_again(world, members, removed)
+
+    run(story, "3", MARIADB.builtin)
+
+
+def test_a_removed_replica_is_awaited_for_as_long_as_it_confirms_commits(run):
+    def story(world, primary, confirming, lagging):
+        members = primary.machine.node.node.membership.entries
+        confirming.machine.keeper.stop()
+        primary.machine.order_members(tuple(x for x in members if x.name != confirming.name))
+        world.advance(REMOVED_MS * MS + 5 * SECOND)
+        assert confirming.replicates_from(primary), world.describe()
+        lagging.is_link_silent = True
+        world.advance(SECOND)
+        primary.can_start = False
+        primary.kill()
+        last = world.checker.lacking(lagging)[-1]
+        assert not world.wait_until(lambda: world.primary, 20 * SECOND), world.describe()
+        primary.can_start = True
+        assert world.wait_until(lambda: world.primary, 8 * TAKEOVER_NS), world.describe()
+        assert last.is_in(world.primary.data.written), world.describe()
+        add_again(world, members, confirming)
 
     run(story, "3", MARIADB.builtin)
 

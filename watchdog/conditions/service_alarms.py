@@ -85,6 +85,11 @@ HELD_WITHOUT_PRIMARY: Final = HELD.variant(
 UNSAFE_SETTINGS: Final = services.SERVICE_SETTINGS.variant(
     cause="{service} {risk}", remedy="{advice}"
 )
+OUTSIDE_REPLICA: Final = UNSAFE_SETTINGS.variant(
+    cause="{service} can lose writes in a failover, because a server outside the cluster confirms "
+    "its commits",
+    remedy="see docs/reference/mariadb.md#replicas-outside-the-cluster",
+)
 IDLE_EVENTS: Final = UNSAFE_SETTINGS.variant(
     cause="{service} does not run its scheduled events when it is promoted {here}"
 )

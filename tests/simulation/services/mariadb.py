@@ -74,6 +74,9 @@ class Mariadb(Server):
             }
         if statements == client.TABLES:
             return {"count": str(int(bool(self.data.written)))}
+        if statements == client.SEMI_SYNC_LINKS:
+            runs = (x.server.process for x in self.machine.context.machines if x.server)
+            return {"Value": str(sum(bool(x and x.link is self.process) for x in runs))}
         if "AS names" in statements:
             return {"names": "74.74" if statements == client.NEXT_TABLES.format("") else ""}
         if "EXECUTE IMMEDIATE" in statements:

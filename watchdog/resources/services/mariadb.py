@@ -156,6 +156,9 @@ class MariadbServer:
         self.has_given_up = may_pass and sample.is_detached and not sample.is_receiving
         latest, suffix = position_of(status.get("written", "")), f"-{status.get('server_id')}"
         self.own_writes = {key: n for key, n in latest.items() if key.endswith(suffix)}
+        if status.get("is_writable") == "1":
+            links = (await self._query(SEMI_SYNC_LINKS)).get("Value", "")
+            sample = sample._replace(confirming=int(links) if links.isdecimal() else -1)
         if self._limit.raised and not await self.has_waiting_commits():
             await self._query(f"SET GLOBAL max_connections = {await self._usual_limit()}")
             self._limit.store(0, 0)

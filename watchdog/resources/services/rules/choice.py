@@ -61,7 +61,7 @@ class PromotionChoice(NamedTuple):
     unranked_starts: Mapping[str, int] = {}
     """For each peer of version 0.2.0: its start count when it last ran beside a primary."""
     removed: Mapping[str, int] = {}
-    """For how long a primary has served since each of these MariaDB servers left the cluster."""
+    """The former MariaDB servers, and for how long a primary has served without a link to them."""
     # derived anew in each step
     is_disabled: bool = False
     has_quorum: bool = False

@@ -84,6 +84,8 @@ class ReplicationSample(NamedTuple):
     checksum: str = ""
     """Before the first promotion: a digest of MariaDB's position, then a space and one of its rows
     once they have been read."""
+    confirming: int = -1
+    """How many connections can confirm the commits of a MariaDB primary; -1 if unknown."""
 
     def has_rows_of(self, other: "ReplicationSample") -> bool:
         """Unlike the replication ID of Redis, a GTID proves no common origin of the data."""

@@ -218,6 +218,9 @@ def _alarms_of_service(planner: ServicePlanner, service: ServiceState) -> Iterat
         is_idle = settings == [durability.IDLE_EVENTS]
         unsafe = service_alarms.IDLE_EVENTS if is_idle else service_alarms.UNSAFE_SETTINGS
         yield unsafe.report(service=name, risk=risk, advice=advice)
+    links, replicas = service.replication.confirming, len(planner.election.servers) - 1
+    if service.plan.engine == "mariadb" and links > replicas >= 0:
+        yield service_alarms.OUTSIDE_REPLICA.report(service=name)
     if failures.stray_ms is not None and planner.now - failures.stray_ms < STRAY_MS:
         stray = service_alarms.STRAY_PRIMARY if service.plan.is_builtin else service_alarms.STRAY
         yield stray.report(service=name)

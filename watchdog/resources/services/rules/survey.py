@@ -31,10 +31,9 @@ from watchdog.resources.services.rules.state import (
     Position,
 )
 
-REMOVED_MS: Final = 30_000
-"""How long a removed server may have the only other copy of a commit. It replicates until the last
-lease that it knows of expires, and a listed replica may lack a write for `cover_ms`. This value
-exceeds their sum with every timing profile."""
+REMOVED_MS: Final = 20_000
+"""For how long only members must have confirmed commits before a removed server is forgotten. This
+outlasts a replica's outdated report, and `cover_ms`, for which a listed one may lack a write."""
 
 
 def refreshed(
@@ -70,8 +69,12 @@ def _with_removed(
 ) -> PromotionChoice:
     if choice.service.plan.engine != "mariadb":
         return choice._replace(removed={})
-    served_ms = passed_ms if choice.promoted else 0
+    samples = {node: one.sample for node, one in choice.instances.items() if one.sample}
+    links = samples[choice.promoted].confirming if choice.promoted in samples else -1
+    served_ms = passed_ms if links >= 0 else 0
     removed = {x: ms + served_ms for x, ms in choice.removed.items() if ms < REMOVED_MS}
+    if links > sum(x.is_receiving and not x.is_detached for x in samples.values()):
+        removed = dict.fromkeys(removed, 0)
     removed |= dict.fromkeys((*choice.instances, *choice.unread), 0)
     return choice._replace(removed={x: n for x, n in removed.items() if x not in election.servers})
 

@@ -7,6 +7,7 @@ from tests.unit.watchdog.resources.services.rules.guards.support import (
     NOW,
     RECORD,
     REDIS,
+    at,
     choice,
     election,
     live,
@@ -34,12 +35,29 @@ def test_a_removed_server_is_remembered_only_if_it_could_confirm_commits(plan, r
 
 
 def test_only_the_time_with_a_primary_counts():
-    found = choice(live(), primary(), plan=MARIADB, removed={"c": 5})
+    found = choice(live(), primary(sample=at(1, confirming=0)), plan=MARIADB, removed={"c": 5})
     assert without_c(found, NOW + 100) == {"c": 5}
     assert without_c(found._replace(seat=Occupied("b", {})), NOW + 100) == {"c": 105}
 
 
+@pytest.mark.parametrize(
+    ("links", "replica", "served_ms"),
+    [
+        (1, at(1, is_receiving=True), 105),
+        (2, at(1, is_receiving=True), 0),
+        (1, at(1, is_receiving=True, is_detached=True), 0),
+        (1, at(1), 0),
+        (1, None, 0),
+        (-1, at(1, is_receiving=True), 5),
+    ],
+)
+def test_the_time_counts_only_while_members_account_for_all_links(links, replica, served_ms):
+    instances = live(sample=replica), primary(sample=at(1, confirming=links))
+    found = choice(*instances, plan=MARIADB, removed={"c": 5}, seat=Occupied("b", {}))
+    assert without_c(found, NOW + 100) == {"c": served_ms}
+
+
 @pytest.mark.parametrize(("served_ms", "is_kept"), [(REMOVED_MS - 1, True), (REMOVED_MS, False)])
-def test_it_is_forgotten_after_30_s(served_ms, is_kept):
+def test_it_is_forgotten_after_20_s(served_ms, is_kept):
     found = choice(live(), primary(), plan=MARIADB, removed={"c": served_ms})
     assert bool(without_c(found)) == is_kept
