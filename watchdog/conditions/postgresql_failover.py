@@ -64,6 +64,11 @@ STANDBYS_MISSING: Final = Condition(
     "commit",
     remedy="bring that standby back",
 )
+REMOVED_STANDBY: Final = STANDBYS_MISSING.variant(
+    cause="a failover would wait for {peers}, which was removed but may have the only copy of a "
+    "commit",
+    remedy="stop PostgreSQL there, and let the other standbys catch up; this can take 2 minutes",
+)
 TOO_FEW_STANDBYS: Final = STANDBYS_MISSING.variant(
     cause="a new primary would have too few synchronous standbys, so commits would hang",
     remedy="add a standby; with two servers, set synchronous_fallback = true and upgrade all nodes",

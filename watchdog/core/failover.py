@@ -142,7 +142,7 @@ def _predict(
         if awaited and len(workloads.confirming.nodes) <= awaited
         else election.QUORUM_OUT_OF_REACH.at(None, coordinator=leader)
     )
-    causes = [*_by_impact(faults), *_missing_standbys(survivors, [*found, *unlisted], workloads)]
+    causes = [*_by_impact(faults), *_missing_standbys(cluster, survivors, [*found, *unlisted])]
     return FailoverState.NOT_READY, causes or [fallback], []
 
 
@@ -272,9 +272,12 @@ def _awaited(
 
 
 def _missing_standbys(
-    survivors: Sequence[CoreNodeStatus], obstacles: Sequence[Problem], workloads: Workloads
+    cluster: Evidence, survivors: Sequence[CoreNodeStatus], obstacles: Sequence[Problem]
 ) -> Iterator[Problem]:
-    if absent := _awaited([row["name"] for row in survivors], obstacles, workloads.confirming):
+    absent = _awaited([row["name"] for row in survivors], obstacles, cluster.workloads.confirming)
+    if removed := sorted({*absent} - {row["name"] for row in cluster.rows}):
+        yield postgresql_failover.REMOVED_STANDBY.at(None, peers=removed)
+    elif absent:
         yield postgresql_failover.STANDBYS_MISSING.at(None, peers=absent)
 
 

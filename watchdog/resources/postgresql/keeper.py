@@ -741,7 +741,7 @@ class Keeper:
             (poll.role, poll.why, poll.is_streaming, poll.policy, poll.origin, poll.unreadable),
             (shown.primary, shown.is_paused, shown.is_held, shown.known_lists, shown.pair),
             (shown.configured, shown.vips, view.cluster.servers, found.problems),
-            shown.is_recovery_unsafe,
+            (shown.is_recovery_unsafe, shown.removed_standbys),
         )
         published = {**shown.peers, view.node: found.published}
         # A pause hides problems, and an operator may be working on the servers.

@@ -145,6 +145,8 @@ ELSE json_build_object(
   'flushed', pg_current_wal_flush_lsn(),
   'wal_file', pg_walfile_name(pg_current_wal_lsn()),
   'is_commit_waiting', {IS_COMMIT_WAITING},
+  'starting', ARRAY(SELECT application_name FROM pg_stat_replication
+                    WHERE sync_priority > 0 AND state <> 'streaming'),
   'senders', ARRAY(SELECT json_build_array(application_name, coalesce(max(flush_lsn), '0/0'),
                      coalesce(max(replay_lsn), '0/0'), bool_and(sync_state = 'potential'))
                    FROM pg_stat_replication WHERE sync_priority > 0 AND state = 'streaming'
@@ -536,6 +538,7 @@ def _decode(facts: dict[str, Any], data: Path) -> ServerState:
             flushed_by=tuple((name, position_of(lsn)) for name, lsn, _, _ in facts["senders"]),
             replayed_by=tuple((name, position_of(lsn)) for name, _, lsn, _ in facts["senders"]),
             spare_senders=tuple(name for name, _, _, is_spare in facts["senders"] if is_spare),
+            starting_senders=tuple(facts.get("starting", ())),
             is_commit_waiting=bool(facts.get("is_commit_waiting")),
         )
     replayed = position_of(facts["replayed"])

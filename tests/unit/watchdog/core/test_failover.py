@@ -313,6 +313,13 @@ def test_too_few_synchronous_standbys_are_not_called_a_lack_of_quorum(listed) ->
     assert cluster.line(workloads).endswith("too few synchronous standbys, so commits would hang")
 
 
+def test_a_failover_that_would_wait_for_a_removed_standby_is_not_ready() -> None:
+    cluster = SelfTestedCluster(THREE)
+    cluster.follow_postgresql()
+    workloads = Workloads(promotes=True, confirming=ConfirmingMembers(1, (*"bcx",), awaited=1))
+    assert cluster.line(workloads).startswith("NOT READY: a failover would wait for x, which was")
+
+
 def test_a_standby_reports_a_second_reason_for_being_ineligible() -> None:
     """Otherwise a witness would conclude that another program promotes the server."""
     cluster = SelfTestedCluster(WITNESSED)

@@ -310,12 +310,13 @@ def _missing(
     """Return the absent standbys that may hold the only copy of an acknowledged commit."""
     nodes = [answer.node for answer in answers]
     aliases = {(answer.node, _profile(answer).application_name) for answer in answers}
-    if not last.policies:  # the names of absent members are unknown, and need not be unique
+    if not last.policies or any(not name for x in last.policies for _, name in x.aliases):
+        # The names of absent members are unknown, and need not be unique.
         aliases |= {(other, name) for node, name in aliases if name != node for other in members}
     for policy in last.policies:
         aliases |= {*policy.aliases, (last.record.node, policy.application_name)}
 
-    present_or_former = {*members, *(node for node, _ in aliases)}
+    present_or_former = {*members, *(node for x in last.policies for node in x.removed(members))}
 
     def resolve(name: str) -> list[str]:
         found = [node for node, alias in aliases if alias.lower() == name.lower()]

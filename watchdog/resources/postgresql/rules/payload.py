@@ -227,6 +227,8 @@ class KeeperPayload(NamedTuple):
     """The sender has a standby whose disk completes no write."""
     held_back_end: int = 0
     """During a switchover: the end of the WAL that a delayed or paused standby has received."""
+    is_streaming: bool = False
+    """The sender's standby receives WAL. Not sent up to 0.5.0."""
 
     @property
     def is_keeper_down(self) -> bool:
@@ -285,6 +287,7 @@ def write(payload: KeeperPayload) -> str:
         "held_back_end": payload.held_back_end,
         "unanswered": payload.is_unanswered,
         "hung": payload.is_hung,
+        "streaming": payload.is_streaming,
         "stalled": payload.is_stalled,
         "eviction": payload.eviction,
         postgresql.UNATTENDED_KEY: payload.unattended,
@@ -400,6 +403,7 @@ def read(text: str, node: str) -> KeeperPayload | None:
         held_back_end=held if isinstance(held := extension.get("held_back_end"), int) else 0,
         is_unanswered=extension.get("unanswered") is True,
         is_hung=extension.get("hung") is True,
+        is_streaming=extension.get("streaming") is True,
         is_stalled=extension.get("stalled") is True,
         eviction=_eviction(extension.get("eviction")),
         unattended=_unattended(extension.get(postgresql.UNATTENDED_KEY)),

@@ -373,6 +373,8 @@ class ReadinessRules:
             for node in self._members
             if node != self._node and listed & {ANY_NAME, node, names.get(node, node)}
         ]
+        removed = self._channel.view.removed_standbys
+        nodes += [node for node, name in removed.items() if listed & {ANY_NAME, name.lower()}]
         waits = self._always_waits(facts)
         others = len(strangers) + sum(x.lower() not in strangers for x in facts["outsiders"])
         return ConfirmingMembers(max(1, need - others), tuple(nodes), need if waits else 0)

@@ -242,6 +242,8 @@ class ServerState(NamedTuple):
     """`apply_delay` is on the command line, so only `pg_promote()` overrides it."""
     why_form: ReasonForm = ReasonForm.NONE
     """How `why` fits into a sentence; NONE if it quotes an error."""
+    starting_senders: tuple[str, ...] = ()
+    """The names of the clients that join the `senders` once they have caught up."""
 
     @property
     def extent(self) -> WalExtent:

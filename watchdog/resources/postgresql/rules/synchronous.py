@@ -8,6 +8,7 @@ the first ones, but takes any two while others are disconnected. `a, b` means `F
 """
 
 import re
+import zlib
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 from enum import Enum, auto
@@ -271,6 +272,11 @@ NAMES_SIZE_MAX: Final = 1500
 """Synchronous replication settings longer than this are neither sent to peers nor stored."""
 
 
+def abbreviated(node: str) -> str:
+    """Return a substitute for a node name, of which even the largest cluster's fit in a policy."""
+    return node if len(node) <= 14 else f"{node[:7]}~{zlib.crc32(node.encode()) >> 8:06x}"
+
+
 class CommitPolicy(NamedTuple):
     """The primary's synchronous replication settings. Every node stores a copy."""
 
@@ -285,7 +291,8 @@ class CommitPolicy(NamedTuple):
     """A server, database or role default sets `synchronous_commit = remote_apply`."""
     aliases: tuple[tuple[str, str], ...] = ()
     """The pairs (node name, `application_name`) of the members whose two names differ, or of all
-    standbys if the list has `*`. A removed member stays until the others have its commits."""
+    standbys if the list has `*`. A removed member stays until the others have its commits. In a
+    `shortened` policy, the node names are `abbreviated`, and the others are empty."""
     unlisted: int = 0
     """How many non-members can confirm commits, because they match `*` or use a member's name."""
     earlier: str = ""
@@ -307,6 +314,20 @@ class CommitPolicy(NamedTuple):
     def is_synchronous(self) -> bool:
         """True if an acknowledged commit is on the disk of a standby."""
         return self.waits and read(self.names).need > 0
+
+    @property
+    def has_wildcard(self) -> bool:
+        return any(ANY_NAME in one.names for one in self.lists)
+
+    def shortened(self) -> "CommitPolicy":
+        """Keep only what `*` needs of the aliases: which standbys there are or were."""
+        nodes = sorted({abbreviated(node) for node, _ in self.aliases})
+        return self._replace(aliases=tuple((node, "") for node in nodes))
+
+    def removed(self, members: Collection[str]) -> dict[str, str]:
+        """Return the aliases of the former members."""
+        present = {*members, *map(abbreviated, members)}
+        return {node: name for node, name in self.aliases if node not in present}
 
     def announcing(self, lists: Collection[str]) -> "CommitPolicy":
         """Return a policy that also holds for commits under `lists`; see `StandbyList`."""

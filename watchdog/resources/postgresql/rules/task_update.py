@@ -31,6 +31,7 @@ def updated_view(old: TaskView, state: KeeperState, *, has_polled: bool) -> Task
         restore_problem=UNPREPARED if state.is_unprepared else state.hold.problem(view),
         pair=report.pair_readiness(state),
         known_lists=view.known_lists,
+        removed_standbys=view.policy.removed(view.config.members),
         is_list_in_doubt=view.list_effect.is_in_doubt,
         is_recovery_unsafe=start_window.is_recovery_unsafe(view.server),
         is_asynchronous_primary=start_window.is_asynchronous_primary(view.poll),

@@ -40,6 +40,8 @@ class TaskView(NamedTuple):
     restore_problem: Report | None = None
     pair: PairReadiness = PairReadiness()
     known_lists: KnownLists = KnownLists()
+    removed_standbys: Mapping[str, str] = {}
+    """The former members that a failover would wait for; see `CommitPolicy.aliases`."""
     is_list_in_doubt: bool = False
     """The local server shows a `synchronous_standby_names` that commits may still ignore."""
     is_recovery_unsafe: bool = False

@@ -12,8 +12,8 @@ also covers the settings in those files, and the report of a crash already carri
 """
 
 from collections import Counter
-from collections.abc import Mapping
-from typing import NamedTuple
+from collections.abc import Collection, Mapping
+from typing import Final, NamedTuple
 
 from watchdog.resources.postgresql.rules import synchronous
 from watchdog.resources.postgresql.rules.machine import start_window
@@ -26,6 +26,11 @@ from watchdog.resources.postgresql.rules.server import (
 )
 from watchdog.resources.postgresql.rules.synchronous import CommitPolicy
 
+STREAMING_MS: Final = 60_000
+"""How long a member must report that it streams, before a sender counts as that member rather than
+as a removed standby with the same name. This is the default `wal_receiver_timeout`: a standby can
+take that long to notice that the primary has closed its connection."""
+
 
 class PolicyBarrier(NamedTuple):
     policy: CommitPolicy
@@ -33,6 +38,8 @@ class PolicyBarrier(NamedTuple):
     position: int
     """Its WAL position when this process first saw them."""
     is_passed: bool = False
+    accounted_ms: int | None = None
+    """Since when streaming members account for all senders with the name of a removed standby."""
 
 
 def updated(barrier: PolicyBarrier | None, view: KeeperInputs) -> PolicyBarrier | None:
@@ -85,7 +92,7 @@ def _current(barrier: PolicyBarrier | None, view: KeeperInputs) -> PolicyBarrier
     policy = server.policy.announcing(server.announced_lists)
     standbys = _standby_names(view)
     policy = policy.with_members(standbys, server.senders)
-    if view.config.is_automatic and synchronous.ANY_NAME in policy.standbys.names:
+    if view.config.is_automatic and policy.has_wildcard:
         policy = policy._replace(aliases=tuple(sorted(standbys.items())))
     # During a fallback, `pair_primary` awaits the effect, with a barrier of its own.
     has_fallen_back = view.stored.is_alone and view.config.may_fall_back
@@ -95,9 +102,13 @@ def _current(barrier: PolicyBarrier | None, view: KeeperInputs) -> PolicyBarrier
         barrier = PolicyBarrier(policy, server.position)
     caught_up = [name for name, flushed in server.flushed_by if flushed >= barrier.position]
     listed = synchronous.read(policy.names)
-    can_removed_confirm = listed.need > 0 and listed.is_met_by(_removed_senders(view, standbys))
-    is_passed = barrier.is_passed or (listed.is_met_by(caught_up) and not can_removed_confirm)
-    return barrier._replace(is_passed=is_passed)
+    streaming = [name for node, name in standbys.items() if _reports_streaming(view, node)]
+    is_accounted = not _can_removed_confirm(view, standbys, streaming)
+    accounted_ms = view.since(barrier.accounted_ms, holds=is_accounted)
+    is_gone = not _can_removed_confirm(view, standbys, ())
+    is_gone |= view.has_lasted(accounted_ms, STREAMING_MS)
+    is_passed = barrier.is_passed or (listed.is_met_by(caught_up) and is_gone)
+    return barrier._replace(is_passed=is_passed, accounted_ms=accounted_ms)
 
 
 def _standby_names(view: KeeperInputs) -> dict[str, str]:
@@ -110,8 +121,18 @@ def _standby_names(view: KeeperInputs) -> dict[str, str]:
     return {node: names.get(node) or node for node in members if node != view.node}
 
 
-def _removed_senders(view: KeeperInputs, standbys: Mapping[str, str]) -> list[str]:
-    """Return the application names of the former members that are still connected."""
-    aliases = view.stored.policy.aliases if view.stored.policy else ()
-    removed = Counter(name for node, name in aliases if node not in standbys)
-    return [*(removed & (Counter(view.server.senders) - Counter(standbys.values()))).elements()]
+def _reports_streaming(view: KeeperInputs, node: str) -> bool:
+    payload = view.payloads.get(node)
+    return payload is not None and payload.is_streaming and not payload.is_keeper_down
+
+
+def _can_removed_confirm(
+    view: KeeperInputs, standbys: Mapping[str, str], of_members: Collection[str]
+) -> bool:
+    """Return True if a former member may be among the senders, apart from those `of_members`."""
+    names = {name.lower() for name in view.policy.removed({view.node, *standbys}).values()}
+    connected = Counter(map(str.lower, (*view.server.senders, *view.server.starting_senders)))
+    others = (connected - Counter(map(str.lower, of_members))).elements()
+    suspects = [name for name in others if name in names or "" in names]
+    listed = synchronous.read(view.server.policy.names)
+    return listed.need > 0 and listed.is_met_by(suspects)

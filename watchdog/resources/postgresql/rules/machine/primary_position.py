@@ -70,7 +70,7 @@ def _replicated(view: KeeperInputs) -> int:
     if not view.policy.is_synchronous:
         return 0
     aliases = dict(view.policy.aliases)
-    names = {aliases.get(node, node).lower() for node in view.config.members}
+    names = {(aliases.get(node) or node).lower() for node in view.config.members}
     ends = (end for name, end in view.server.flushed_by if name.lower() in names and end % WAL_PAGE)
     return max([view.replicated, *ends])
 

@@ -172,9 +172,7 @@ def _policy(state: KeeperState, record: PrimaryRecord, *, is_alone: bool) -> Com
         policy = policy.allowing_for(view.unpolled_lists | start_window.lists(view, view.server))
         has_fallen_back = is_alone and view.config.may_fall_back and policy.is_synchronous
         policy = policy._replace(waits=False) if has_fallen_back else policy
-        # A policy that is too long omits the plain node names, and so forgets removed standbys.
-        differing = tuple((node, name) for node, name in policy.aliases if name != node)
-        return policy_of(policy) or policy_of(policy._replace(aliases=differing))
+        return policy_of(policy) or (policy_of(policy.shortened()) if policy.has_wildcard else None)
     payload = view.payloads.get(record.node)
     if payload is not None and payload.record == record:
         return payload.policy

@@ -255,6 +255,11 @@ def test_an_unusable_standby_can_show_that_it_holds_no_other_commit(other, node)
         "s",
         "x",
     ),
+    shortened_policy=(
+        LastPrimary(A_WROTE, policies=[CommitPolicy("s", aliases=(("b", ""), ("c", "")))]),
+        "s",
+        "c",
+    ),
     name_of_a_removed_member=(
         LastPrimary(A_WROTE, policies=[CommitPolicy("old", aliases=(("x", "old"),))]),
         "b",

@@ -322,3 +322,11 @@ def test_a_node_that_alone_reaches_no_server_has_the_fault_itself():
     assert ([one.code for one in own], theirs) == (["replication_login_failed"], {})
     confirmed = {"b": {"problems": encode([NodeProblem("c", "server_unreachable", "", "")])}}
     assert streaming.attribute_login_problems(found, confirmed) == ([], dict(found))
+
+
+@pytest.mark.parametrize(("names", "nodes"), [("*", "bcxy"), ("b, old", "bx"), ("b, c", "bc")])
+def test_a_failover_also_needs_the_removed_standbys_that_match_the_list(names, nodes) -> None:
+    observer = Observer("a", "abc")
+    observer.channel.show(observer.channel.view._replace(removed_standbys={"x": "Old", "y": "y"}))
+    facts = stats.facts(sample(synchronous=names), observer.others, {})
+    assert observer.rules.confirming(facts).nodes == (*nodes,)

@@ -8,8 +8,10 @@ from tests.unit.watchdog.resources.postgresql.rules.machine.situations import (
     PRIMARY,
     cases,
     leader,
+    vary,
 )
 from watchdog.resources.postgresql.rules.machine import events, storage
+from watchdog.resources.postgresql.rules.machine.commit_policy import STREAMING_MS
 from watchdog.resources.postgresql.rules.machine.step import step
 from watchdog.resources.postgresql.rules.synchronous import (
     CommitPolicy,
@@ -31,9 +33,11 @@ def poll(names="c", position=POSITION, **flushed):
     )._replace(senders=(*map(str.lower, flushed),))
 
 
-def stored_after(state, polls):
-    for server in polls:
-        state = step(state, events.Polled(server, NOW))
+def stored_after(state, polls, later_ms=None):
+    """The last of the `polls` is repeated after `later_ms`."""
+    repeated = [] if later_ms is None else [(polls[-1], NOW + later_ms)]
+    for server, now_ms in [*((x, NOW) for x in polls), *repeated]:
+        state = step(state, events.Polled(server, now_ms))
         state = step(state, events.Saved(storage.wanted_record(state)))
     return policy_of(encoded_policy(state.view.stored.policy))
 
@@ -91,12 +95,47 @@ def test_with_failover_off_a_witness_is_not_taken_for_a_standby():
     assert not stored_after(leader(is_automatic=False, w={}), [poll("*")]).aliases
 
 
-def test_a_wildcard_policy_is_stored_even_if_the_names_do_not_fit():
-    members = ("a", *(f"{number:060}" for number in range(15)))
-    assert stored_after(leader(members=members), [poll("*")]) == CommitPolicy("*")
+def long_names(count, start=0):
+    return tuple(f"node-{number:044}" for number in range(start, start + count))
 
 
-def test_a_member_is_not_taken_for_a_removed_standby_that_had_the_same_name():
+def test_a_wildcard_policy_remembers_removed_standbys_in_the_largest_cluster():
+    old, new = ("a", *long_names(30)), ("a", *long_names(30, start=15))
+    before = stored_after(leader(members=old), [poll("*", x=POSITION)])
+    assert not before.removed(old)
+    state = leader(policy=before, members=new)
+    assert len(stored_after(state, [poll("*", x=POSITION)] * 2).removed(new)) == 15
+
+
+def test_a_shortened_policy_forgets_a_removed_standby_once_only_members_stream():
+    members = ("a", "b", *long_names(20))
+    state = leader(policy=ANY.shortened(), members=members, c=None)
+    state = vary(state, b=state.view.payloads["b"]._replace(is_streaming=True))
+    assert stored_after(state, [poll("*", b=POSITION, x=0)], STREAMING_MS).removed(members)
+    assert not stored_after(state, [poll("*", b=POSITION)], STREAMING_MS).removed(members)
+
+
+NAMESAKE = poll("s", s=POSITION)
+
+
+@cases(
+    ("is_streaming", "polls", "later_ms", "standbys"),
+    the_member_streams=(True, [NAMESAKE], STREAMING_MS, "b"),
+    its_report_may_be_outdated=(True, [NAMESAKE], STREAMING_MS - 1, "bc"),
+    the_member_is_down=(False, [NAMESAKE], STREAMING_MS, "bc"),
+    both_are_connected=(True, [NAMESAKE._replace(senders=("s", "S"))], STREAMING_MS, "bc"),
+    one_is_catching_up=(True, [NAMESAKE._replace(starting_senders=("s",))], STREAMING_MS, "bc"),
+    the_other_has_just_left=(
+        True,
+        [NAMESAKE._replace(starting_senders=("s",)), NAMESAKE],
+        STREAMING_MS - 1,
+        "bc",
+    ),
+)
+def test_a_sender_with_the_name_of_a_removed_standby_must_be_a_streaming_member(
+    is_streaming, polls, later_ms, standbys
+):
     shared = CommitPolicy("s", aliases=(("b", "s"), ("c", "s")))
     state = leader(policy=shared, members=("a", "b"), c=None)
-    assert stored_after(state, [poll("s", s=POSITION)]).aliases == (("b", "s"),)
+    state = vary(state, b=state.view.payloads["b"]._replace(is_streaming=is_streaming))
+    assert [node for node, _ in stored_after(state, polls, later_ms).aliases] == [*standbys]
