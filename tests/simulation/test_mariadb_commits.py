@@ -200,6 +200,9 @@ def test_a_removed_replica_is_awaited_for_as_long_as_it_confirms_commits(run):
         primary.machine.order_members(tuple(x for x in members if x.name != confirming.name))
         world.advance(REMOVED_MS * MS + 5 * SECOND)
         assert confirming.replicates_from(primary), world.describe()
+        alarms = str(primary.machine.node.node.status())
+        assert "a server outside the cluster confirms" in alarms
+        assert f"would wait for {confirming.name}, which was removed" in alarms
         lagging.is_link_silent = True
         world.advance(SECOND)
         primary.can_start = False

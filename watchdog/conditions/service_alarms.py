@@ -72,6 +72,11 @@ RECORD_NOT_STORED: Final = services.SERVICE_REPLICATION.variant(
     "failover",
     remedy="look for `services_not_stored` in the log of each node",
 )
+AWAITS_REMOVED: Final = services.SERVICE_REPLICATION.variant(
+    cause="a failover of {service} would wait for {peers}, which was removed but may have "
+    "the only copy of a commit",
+    remedy="if this lasts over 30 s, see docs/reference/mariadb.md#replicas-outside-the-cluster",
+)
 HELD: Final = services.SERVICE_REPLICATION.variant(
     cause="{service} stays stopped {here}: it was declared off as the primary, and may have "
     "writes that the other nodes lack",

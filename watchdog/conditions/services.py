@@ -188,8 +188,9 @@ SERVICE_REPLICATION: Final = Condition(
     Impact.FAILOVER,
     blocks_switchover=True,
     meaning="A Redis or MariaDB replica has not replicated for 5 s, a server has not reported its "
-    "position for 30 s, no quorum has stored for 30 s which replicas are complete, or a former "
-    "primary waits for `service rejoin`. A failover may wait (docs/replication.md#promotion).",
+    "position for 30 s, no quorum has stored for 30 s which replicas are complete, a former "
+    "primary waits for `service rejoin`, or a removed server may have commits. A failover may wait "
+    "(docs/replication.md#promotion).",
     confirm="If the server runs, use `INFO replication` in Redis, or `SHOW REPLICA STATUS` in "
     "MariaDB.",
     cause=OWN_MESSAGE,
@@ -281,7 +282,7 @@ SERVICE_SETTINGS: Final = Condition(
     Severity.WARNING,
     Impact.NONE,
     blocks_switchover=False,
-    meaning="A setting can lose writes in Redis or MariaDB "
+    meaning="A setting or an outside replica can lose writes in Redis or MariaDB "
     "(docs/ocf-agents.md#settings-that-lose-writes), or in DRBD (docs/reference/drbd.md#settings).",
     confirm="Query the setting with `CONFIG GET` in Redis, `SHOW VARIABLES` in MariaDB, "
     "or `drbdadm dump` and `drbdsetup show`.",

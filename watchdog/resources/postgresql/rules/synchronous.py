@@ -10,7 +10,7 @@ the first ones, but takes any two while others are disconnected. `a, b` means `F
 import re
 import zlib
 from collections import Counter
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from enum import Enum, auto
 from functools import lru_cache
 from typing import Final, NamedTuple
@@ -290,9 +290,9 @@ class CommitPolicy(NamedTuple):
     awaits_replay: bool = False
     """A server, database or role default sets `synchronous_commit = remote_apply`."""
     aliases: tuple[tuple[str, str], ...] = ()
-    """The pairs (node name, `application_name`) of the members whose two names differ, or of all
-    standbys if the list has `*`. A removed member stays until the others have its commits. In a
-    `shortened` policy, the node names are `abbreviated`, and the others are empty."""
+    """The pairs (node name, `application_name`) of the members whose two names differ or who
+    share one, or of all standbys if the list has `*`. A removed member stays until the others have
+    its commits. A `shortened` policy has pairs of an `abbreviated` node name and ""."""
     unlisted: int = 0
     """How many non-members can confirm commits, because they match `*` or use a member's name."""
     earlier: str = ""
@@ -319,10 +319,13 @@ class CommitPolicy(NamedTuple):
     def has_wildcard(self) -> bool:
         return any(ANY_NAME in one.names for one in self.lists)
 
-    def shortened(self) -> "CommitPolicy":
-        """Keep only what `*` needs of the aliases: which standbys there are or were."""
-        nodes = sorted({abbreviated(node) for node, _ in self.aliases})
-        return self._replace(aliases=tuple((node, "") for node in nodes))
+    def shortened(self) -> Iterator["CommitPolicy"]:
+        """Yield ever shorter forms. `*` needs only to know which standbys there are or were."""
+        if self.has_wildcard:
+            differing = {(node, name) for node, name in self.aliases if name not in (node, "")}
+            for kept in (differing, set()):
+                short = {(abbreviated(node), "") for node, _ in {*self.aliases} - kept}
+                yield self._replace(aliases=tuple(sorted(kept | short)))
 
     def removed(self, members: Collection[str]) -> dict[str, str]:
         """Return the aliases of the former members."""
@@ -360,7 +363,8 @@ class CommitPolicy(NamedTuple):
         matches `*` or uses a member's name. A failover never queries non-members, so the policy
         counts as asynchronous if they alone could confirm a commit.
         """
-        aliases = sorted((node, name) for node, name in standbys.items() if name != node)
+        users = Counter(map(str.lower, (self.application_name, *standbys.values())))
+        aliases = sorted((node, x) for node, x in standbys.items() if x != node or users[x] > 1)
         outsiders = Counter(map(str.lower, senders)) - Counter(map(str.lower, standbys.values()))
         is_bypassed = outsiders.total() >= read(self.names).need > 0
         listed = {*map(str.lower, read(self.names).names)} - {*map(str.lower, standbys.values())}

@@ -85,7 +85,7 @@ class ReplicationSample(NamedTuple):
     """Before the first promotion: a digest of MariaDB's position, then a space and one of its rows
     once they have been read."""
     confirming: int = -1
-    """How many connections can confirm the commits of a MariaDB primary; -1 if unknown."""
+    """MariaDB's number of semi-synchronous connections, at most 1 on a replica; -1 if unknown."""
 
     def has_rows_of(self, other: "ReplicationSample") -> bool:
         """Unlike the replication ID of Redis, a GTID proves no common origin of the data."""

@@ -201,6 +201,7 @@ def _alarms_of_service(planner: ServicePlanner, service: ServiceState) -> Iterat
         yield service_alarms.FAILED.report(service=name, count=failures.total, detail=service.why)
     if unhealthy := _health_alarm(planner, service):
         yield unhealthy
+    yield from _alarms_of_non_members(planner, service)
     is_known, broken_ms = service.replication.is_known, service.reading.broken_ms
     if broken_ms is not None and planner.now - broken_ms >= (STOPPED_MS if is_known else BROKEN_MS):
         broken = service_alarms.NOT_REPLICATING if is_known else service_alarms.NO_POSITION
@@ -218,12 +219,20 @@ def _alarms_of_service(planner: ServicePlanner, service: ServiceState) -> Iterat
         is_idle = settings == [durability.IDLE_EVENTS]
         unsafe = service_alarms.IDLE_EVENTS if is_idle else service_alarms.UNSAFE_SETTINGS
         yield unsafe.report(service=name, risk=risk, advice=advice)
-    links, replicas = service.replication.confirming, len(planner.election.servers) - 1
-    if service.plan.engine == "mariadb" and links > replicas >= 0:
-        yield service_alarms.OUTSIDE_REPLICA.report(service=name)
     if failures.stray_ms is not None and planner.now - failures.stray_ms < STRAY_MS:
         stray = service_alarms.STRAY_PRIMARY if service.plan.is_builtin else service_alarms.STRAY
         yield stray.report(service=name)
+
+
+def _alarms_of_non_members(planner: ServicePlanner, service: ServiceState) -> Iterator[Report]:
+    """Only the primary reports them, because an alarm on a replica would block a switchover."""
+    choice = planner.promotion.choices.get(service.plan.name)
+    if choice is None or service.plan.engine != "mariadb" or choice.promoted != planner.me:
+        return
+    if service.replication.confirming >= len(planner.election.servers) > 0:
+        yield service_alarms.OUTSIDE_REPLICA.report(service=choice.name)
+    if removed := sorted(choice.removed):
+        yield service_alarms.AWAITS_REMOVED.report(service=choice.name, peers=removed)
 
 
 def _health_alarm(planner: ServicePlanner, service: ServiceState) -> Report | None:

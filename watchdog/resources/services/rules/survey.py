@@ -33,7 +33,7 @@ from watchdog.resources.services.rules.state import (
 
 REMOVED_MS: Final = 20_000
 """For how long only members must have confirmed commits before a removed server is forgotten. This
-outlasts a replica's outdated report, and `cover_ms`, for which a listed one may lack a write."""
+is well above `cover_ms`, for which a listed replica may lack a write."""
 
 
 def refreshed(
@@ -69,11 +69,11 @@ def _with_removed(
 ) -> PromotionChoice:
     if choice.service.plan.engine != "mariadb":
         return choice._replace(removed={})
-    samples = {node: one.sample for node, one in choice.instances.items() if one.sample}
-    links = samples[choice.promoted].confirming if choice.promoted in samples else -1
+    counts = {node: one.sample.confirming for node, one in choice.instances.items() if one.sample}
+    links = counts.pop(choice.promoted, -1)
     served_ms = passed_ms if links >= 0 else 0
     removed = {x: ms + served_ms for x, ms in choice.removed.items() if ms < REMOVED_MS}
-    if links > sum(x.is_receiving and not x.is_detached for x in samples.values()):
+    if links > sum(count > 0 for count in counts.values()):
         removed = dict.fromkeys(removed, 0)
     removed |= dict.fromkeys((*choice.instances, *choice.unread), 0)
     return choice._replace(removed={x: n for x, n in removed.items() if x not in election.servers})

@@ -370,3 +370,13 @@ def test_a_poll_reports_only_replayed_wal_that_has_been_received(tmp_path, is_st
         poller.close()
 
     play(tmp_path, story)
+
+
+def test_a_poll_reports_the_standbys_that_are_still_catching_up(tmp_path):
+    async def story(server):
+        poller = ServerMonitor(str(tmp_path), "postgres")
+        server.answer = primary_row(starting=["b"])
+        assert (await poller.poll()).starting_senders == ("b",)
+        poller.close()
+
+    play(tmp_path, story)

@@ -38,6 +38,8 @@ class PolicyBarrier(NamedTuple):
     position: int
     """Its WAL position when this process first saw them."""
     is_passed: bool = False
+    is_moving: bool = False
+    """A removed standby may still confirm commits, so `position` follows that of the primary."""
     accounted_ms: int | None = None
     """Since when streaming members account for all senders with the name of a removed standby."""
 
@@ -100,15 +102,21 @@ def _current(barrier: PolicyBarrier | None, view: KeeperInputs) -> PolicyBarrier
         policy = policy._replace(waits=False)
     if barrier is None or barrier.policy != policy:
         barrier = PolicyBarrier(policy, server.position)
+    barrier = _with_removed(barrier, view, standbys)
     caught_up = [name for name, flushed in server.flushed_by if flushed >= barrier.position]
-    listed = synchronous.read(policy.names)
+    is_met = synchronous.read(policy.names).is_met_by(caught_up) and not barrier.is_moving
+    return barrier._replace(is_passed=barrier.is_passed or is_met)
+
+
+def _with_removed(
+    barrier: PolicyBarrier, view: KeeperInputs, standbys: Mapping[str, str]
+) -> PolicyBarrier:
     streaming = [name for node, name in standbys.items() if _reports_streaming(view, node)]
-    is_accounted = not _can_removed_confirm(view, standbys, streaming)
+    is_accounted = not _can_removed_confirm(view, streaming)
     accounted_ms = view.since(barrier.accounted_ms, holds=is_accounted)
-    is_gone = not _can_removed_confirm(view, standbys, ())
-    is_gone |= view.has_lasted(accounted_ms, STREAMING_MS)
-    is_passed = barrier.is_passed or (listed.is_met_by(caught_up) and is_gone)
-    return barrier._replace(is_passed=is_passed, accounted_ms=accounted_ms)
+    is_moving = _can_removed_confirm(view, ()) and not view.has_lasted(accounted_ms, STREAMING_MS)
+    position = view.server.position if barrier.is_moving else barrier.position
+    return barrier._replace(position=position, is_moving=is_moving, accounted_ms=accounted_ms)
 
 
 def _standby_names(view: KeeperInputs) -> dict[str, str]:
@@ -126,13 +134,10 @@ def _reports_streaming(view: KeeperInputs, node: str) -> bool:
     return payload is not None and payload.is_streaming and not payload.is_keeper_down
 
 
-def _can_removed_confirm(
-    view: KeeperInputs, standbys: Mapping[str, str], of_members: Collection[str]
-) -> bool:
+def _can_removed_confirm(view: KeeperInputs, of_members: Collection[str]) -> bool:
     """Return True if a former member may be among the senders, apart from those `of_members`."""
-    names = {name.lower() for name in view.policy.removed({view.node, *standbys}).values()}
+    names = {name.lower() for name in view.policy.removed(view.config.members).values()}
     connected = Counter(map(str.lower, (*view.server.senders, *view.server.starting_senders)))
     others = (connected - Counter(map(str.lower, of_members))).elements()
     suspects = [name for name in others if name in names or "" in names]
-    listed = synchronous.read(view.server.policy.names)
-    return listed.need > 0 and listed.is_met_by(suspects)
+    return synchronous.read(view.server.policy.names)._replace(need=1).is_met_by(suspects)

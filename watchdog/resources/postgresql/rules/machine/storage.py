@@ -172,7 +172,7 @@ def _policy(state: KeeperState, record: PrimaryRecord, *, is_alone: bool) -> Com
         policy = policy.allowing_for(view.unpolled_lists | start_window.lists(view, view.server))
         has_fallen_back = is_alone and view.config.may_fall_back and policy.is_synchronous
         policy = policy._replace(waits=False) if has_fallen_back else policy
-        return policy_of(policy) or (policy_of(policy.shortened()) if policy.has_wildcard else None)
+        return policy_of(policy) or next(filter(None, map(policy_of, policy.shortened())), None)
     payload = view.payloads.get(record.node)
     if payload is not None and payload.record == record:
         return payload.policy

@@ -14,7 +14,11 @@ from watchdog.resources.postgresql.rules.choice import (
     choose,
 )
 from watchdog.resources.postgresql.rules.server import PrimaryRecord
-from watchdog.resources.postgresql.rules.synchronous import CommitPolicy, SynchronousStandbys
+from watchdog.resources.postgresql.rules.synchronous import (
+    CommitPolicy,
+    SynchronousStandbys,
+    managed,
+)
 
 A_WROTE = PrimaryRecord(9, 7, 2, "a")
 ASYNCHRONOUS = SynchronousStandbys()
@@ -256,7 +260,9 @@ def test_an_unusable_standby_can_show_that_it_holds_no_other_commit(other, node)
         "x",
     ),
     shortened_policy=(
-        LastPrimary(A_WROTE, policies=[CommitPolicy("s", aliases=(("b", ""), ("c", "")))]),
+        LastPrimary(
+            A_WROTE, policies=[CommitPolicy("s", aliases=(("c", ""),), earlier=managed(2, "*"))]
+        ),
         "s",
         "c",
     ),
@@ -269,6 +275,14 @@ def test_an_unusable_standby_can_show_that_it_holds_no_other_commit(other, node)
 def test_every_server_that_may_use_a_listed_name_is_awaited(last, name, awaited):
     found = choose([ranked("b", application_name=name)], last, [*"abc"])
     assert found.why.startswith(f"waits for {awaited} or a" if awaited else "it is ahead")
+
+
+def test_an_abbreviated_name_is_awaited_only_if_it_is_not_that_of_a_member():
+    member, removed = "database-server-1", "database-server-2"
+    policy = CommitPolicy("*", aliases=((member, member), (removed, removed)))
+    last = LastPrimary(A_WROTE, policies=[next(policy.shortened())])
+    assert choose([ranked(member)], last, ["a", member]).why.startswith("waits for databas~")
+    assert choose([ranked(member), ranked(removed)], last, ["a", member, removed]).node
 
 
 @cases(

@@ -1,5 +1,7 @@
 """A primary's policy covers the commits from before a change of its settings."""
 
+import pytest
+
 from tests.unit.watchdog.resources.postgresql.rules.machine.situations import (
     CRASHED,
     NOW,
@@ -8,9 +10,11 @@ from tests.unit.watchdog.resources.postgresql.rules.machine.situations import (
     PRIMARY,
     cases,
     leader,
+    standby,
     vary,
 )
-from watchdog.resources.postgresql.rules.machine import events, storage
+from watchdog.resources.postgresql.rules import payload, task_update
+from watchdog.resources.postgresql.rules.machine import events, report, storage
 from watchdog.resources.postgresql.rules.machine.commit_policy import STREAMING_MS
 from watchdog.resources.postgresql.rules.machine.step import step
 from watchdog.resources.postgresql.rules.synchronous import (
@@ -19,6 +23,8 @@ from watchdog.resources.postgresql.rules.synchronous import (
     managed,
     policy_of,
 )
+from watchdog.resources.postgresql.rules.task_view import TaskView
+from watchdog.status.postgresql import Unattended
 
 OLD, NEW = CommitPolicy("b"), CommitPolicy("c")
 BOTH = NEW._replace(earlier=managed(1, "b"))
@@ -109,7 +115,7 @@ def test_a_wildcard_policy_remembers_removed_standbys_in_the_largest_cluster():
 
 def test_a_shortened_policy_forgets_a_removed_standby_once_only_members_stream():
     members = ("a", "b", *long_names(20))
-    state = leader(policy=ANY.shortened(), members=members, c=None)
+    state = leader(policy=next(ANY.shortened()), members=members, c=None)
     state = vary(state, b=state.view.payloads["b"]._replace(is_streaming=True))
     assert stored_after(state, [poll("*", b=POSITION, x=0)], STREAMING_MS).removed(members)
     assert not stored_after(state, [poll("*", b=POSITION)], STREAMING_MS).removed(members)
@@ -139,3 +145,51 @@ def test_a_sender_with_the_name_of_a_removed_standby_must_be_a_streaming_member(
     state = leader(policy=shared, members=("a", "b"), c=None)
     state = vary(state, b=state.view.payloads["b"]._replace(is_streaming=is_streaming))
     assert [node for node, _ in stored_after(state, polls, later_ms).aliases] == [*standbys]
+
+
+def with_namesake(names="*", **sent):
+    """Member b shares the name s with c, which was removed. Member w has its own name."""
+    policy = CommitPolicy(names, aliases=(("b", "s"), ("c", "s"), ("w", "w")))
+    return leader(policy=policy, members=(*"abw",), c=None, b=sent or None, w={})
+
+
+@pytest.mark.parametrize("sent", [{}, {"is_streaming": True}])
+@pytest.mark.parametrize(("flushed", "removed"), [(LATER - 1, {"c": "s"}), (LATER, {})])
+def test_the_others_need_what_a_standby_has_confirmed_since_its_removal(sent, flushed, removed):
+    polls = [poll("*", s=POSITION, w=POSITION), *[poll("*", LATER, w=flushed)] * 2]
+    assert stored_after(with_namesake(**sent), polls).removed("abw") == removed
+
+
+def test_a_removed_standby_is_remembered_even_if_it_cannot_confirm_a_commit_alone():
+    polls = [poll("2 (*)", s=POSITION, w=POSITION)]
+    assert stored_after(with_namesake("2 (*)"), polls, STREAMING_MS).removed("abw")
+
+
+def test_the_repeated_report_of_a_silent_keeper_accounts_for_no_sender():
+    state = with_namesake(is_streaming=True, unattended=next(iter(Unattended)))
+    assert stored_after(state, [poll("*", s=POSITION)], STREAMING_MS).removed("abw")
+
+
+@pytest.mark.parametrize(("own", "other"), [("", "B"), ("b", "c")])
+def test_a_standby_is_named_if_another_member_uses_its_node_name(own, other):
+    policy = CommitPolicy("b", application_name=own)
+    assert ("b", "b") in policy.with_members({"b": "b", "c": other}, ()).aliases
+
+
+@pytest.mark.parametrize(("count", "is_kept"), [(1, True), (30, False)])
+def test_a_shortened_policy_keeps_the_application_names_if_they_fit(count, is_kept):
+    nodes = long_names(30)
+    state = leader(policy=CommitPolicy("*", aliases=tuple((x, "s") for x in nodes[:count])))
+    stored = stored_after(vary(state, members=("a", *nodes)), [poll("*")])
+    assert (len(stored.aliases), (nodes[0], "s") in stored.aliases) == (30, is_kept)
+
+
+@pytest.mark.parametrize("is_streaming", [True, False])
+def test_a_standby_tells_its_peers_whether_it_streams(is_streaming):
+    sent = report.report_of(standby(is_streaming=is_streaming)).payload
+    assert payload.read(sent, "b").is_streaming == is_streaming
+
+
+def test_the_tasks_learn_of_a_removed_standby():
+    shown = task_update.updated_view(TaskView(), with_namesake(), has_polled=True)
+    assert shown.removed_standbys == {"c": "s"}
