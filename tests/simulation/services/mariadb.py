@@ -136,7 +136,7 @@ class Mariadb(Server):
             return status
         return status | {
             "Master_Host": self._host,
-            "confirms": "1",
+            "Value": "ON",
             "Slave_IO_Running": "Yes" if run.link else "Connecting" if run.source else "No",
             "Slave_SQL_Running": "Yes" if self.is_applying else "No",
             "Gtid_IO_Pos": gtid_of(run.received),

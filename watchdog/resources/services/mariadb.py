@@ -50,8 +50,8 @@ CLIENTS: Final = "user NOT IN ('system user', 'event_scheduler') AND command <> 
 STATUS: Final = f"""SHOW SLAVE STATUS;
 SELECT @@gtid_binlog_pos AS written, CONCAT(@@gtid_binlog_state, ',', @@gtid_slave_pos) AS applied,
   @@read_only IN ('0', 'OFF') AS is_writable, @@gtid_binlog_state AS logged,
-  @@server_id AS server_id, @@server_id /*M!100600 * 0 */ AS skipped_id, @@log_bin AS has_binlog
-  /*M!100303 , @@rpl_semi_sync_slave_enabled AS confirms */;
+  @@server_id AS server_id, @@server_id /*M!100600 * 0 */ AS skipped_id, @@log_bin AS has_binlog;
+SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_slave_status';
 SELECT COUNT(*) AS busy {THREADS} {APPLIERS} AND state NOT RLIKE 'read all relay|for work from';
 SELECT state AS obstacle {THREADS} {APPLIERS} AND state RLIKE 'lock|DELAY' LIMIT 1"""
 HEALTH: Final = f"""SELECT HEX(@@datadir) AS data_dir, HEX(IFNULL(@@log_bin_basename, '')) AS log,
@@ -384,7 +384,7 @@ def sample_of(status: Mapping[str, str]) -> ReplicationSample:
         is_detached=io != "Yes",
         has_uncounted=has_uncounted,
         skipped_id=skipped_id,
-        confirming=int(io == "Yes" and status.get("confirms") == "1"),
+        confirming=int(io == "Yes" and status.get("Value") == "ON"),
         own_logged=written_by(skipped_id, position_of(status.get("logged", ""))),
     )
 

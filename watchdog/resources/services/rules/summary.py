@@ -231,7 +231,7 @@ def _alarms_of_non_members(planner: ServicePlanner, service: ServiceState) -> It
         return
     if service.replication.confirming >= len(planner.election.servers) > 0:
         yield service_alarms.OUTSIDE_REPLICA.report(service=choice.name)
-    if removed := sorted(choice.removed):
+    if service.is_measured and (removed := sorted(choice.removed)):
         yield service_alarms.AWAITS_REMOVED.report(service=choice.name, peers=removed)
 
 

@@ -29,6 +29,7 @@ from watchdog.resources.services.rules.record import Certainty
 from watchdog.resources.services.rules.recorder import Recorder
 from watchdog.resources.services.rules.state import (
     Position,
+    ReplicationSample,
 )
 
 REMOVED_MS: Final = 20_000
@@ -69,14 +70,19 @@ def _with_removed(
 ) -> PromotionChoice:
     if choice.service.plan.engine != "mariadb":
         return choice._replace(removed={})
-    counts = {node: one.sample.confirming for node, one in choice.instances.items() if one.sample}
-    links = counts.pop(choice.promoted, -1)
+    samples = {node: one.sample for node, one in choice.instances.items() if one.sample}
+    links = samples.pop(choice.promoted, ReplicationSample()).confirming
     served_ms = passed_ms if links >= 0 else 0
     removed = {x: ms + served_ms for x, ms in choice.removed.items() if ms < REMOVED_MS}
-    if links > sum(count > 0 for count in counts.values()):
+    if links > sum(map(_is_confirming, samples.values())):
         removed = dict.fromkeys(removed, 0)
     removed |= dict.fromkeys((*choice.instances, *choice.unread), 0)
     return choice._replace(removed={x: n for x, n in removed.items() if x not in election.servers})
+
+
+def _is_confirming(replica: ReplicationSample) -> bool:
+    """Versions up to 0.5.0 do not report whether their connection is semi-synchronous."""
+    return replica.confirming != 0 and replica.is_receiving and not replica.is_detached
 
 
 def _with_scoring(choice: PromotionChoice, election: RunnerInputs) -> PromotionChoice:

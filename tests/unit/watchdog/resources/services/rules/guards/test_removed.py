@@ -43,13 +43,15 @@ def test_only_the_time_with_a_primary_counts():
 @pytest.mark.parametrize(
     ("links", "replica", "served_ms"),
     [
-        (1, at(1, confirming=1), 105),
-        (2, at(1, confirming=1), 0),
+        (1, at(1, confirming=1, is_receiving=True), 105),
+        (2, at(1, confirming=1, is_receiving=True), 0),
         (1, at(1, confirming=0, is_receiving=True), 0),
+        (1, at(1, is_receiving=True), 105),
+        (1, at(1, is_receiving=True, is_detached=True), 0),
         (0, at(1), 105),
         (1, at(1), 0),
         (1, None, 0),
-        (-1, at(1, confirming=1), 5),
+        (-1, at(1, confirming=1, is_receiving=True), 5),
     ],
 )
 def test_the_time_counts_only_while_members_account_for_all_links(links, replica, served_ms):
