@@ -5,7 +5,7 @@ The client inserts numbered rows through the VIP. What it has seen confirmed mus
 
 import os
 import signal
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext
 from functools import partial
 
@@ -16,15 +16,22 @@ from harness.cluster import SystemCluster, run_cluster
 from harness.databases import Databases
 from harness.deadlines import until
 from harness.safety import expect_rows, expect_safe, guarded
+from tests.system.operator_actions import quorumdog
 from watchdog.cli.demo.lab import VIP
 from watchdog.resources.postgresql import markers, postmaster
+from watchdog.resources.postgresql.rules.machine.commit_policy import STREAMING_MS
 
 TABLE = '[postgresql]\ndata = "{home}/pg"\nfailover = "%s"\n'
 
 
 @contextmanager
 def site(
-    failover: str, synchronous: str = "", witness: str = "", options: str = "", size: int = 3
+    failover: str,
+    synchronous: str = "",
+    witness: str = "",
+    options: str = "",
+    size: int = 3,
+    before_start: Callable[[Databases], None] = lambda databases: None,
 ) -> Iterator[tuple[SystemCluster, Databases]]:
     """The first node has the primary."""
     nodes = {witness: 'role = "witness"'} if witness else {}
@@ -32,6 +39,7 @@ def site(
         databases = Databases(cluster, synchronous, witnesses=len(nodes))
         try:
             databases.create()
+            before_start(databases)
             cluster.cluster.start_all()
             # Two nodes can elect before the third has formed. A fault would then cost the quorum.
             cluster.cluster.interrupt.wait("the votes of all", partial(all_follow, cluster), 30)
@@ -267,15 +275,20 @@ def test_an_old_primary_that_is_started_as_a_standby_follows_the_new_one() -> No
         )
 
 
+def remove(cluster: SystemCluster, at: str, name: str) -> None:
+    nodes = cluster.cluster
+    argv = nodes.command(at, "node", "remove", name, "--config", str(nodes.config(at)))
+    done = fork_server.run(argv, timeout=120)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
 @pytest.mark.extended
 def test_a_failover_waits_for_a_removed_standby_only_while_it_can_confirm_commits() -> None:
     with site("auto", "ANY 1 (*)", size=4) as (cluster, databases):
         first, second, third, removed = cluster.names
-        nodes, wait = cluster.cluster, cluster.cluster.interrupt.wait
+        wait = cluster.cluster.interrupt.wait
         cluster.wait_healthy(120)
-        argv = nodes.command(first, "node", "remove", removed, "--config", str(nodes.config(first)))
-        done = fork_server.run(argv, timeout=120)
-        assert done.returncode == 0, done.stdout + done.stderr
+        remove(cluster, first, removed)
         wait("the warning", lambda: "bypassed" in str(cluster.status(second)), 60)
         assert insert(databases, 1)
         cluster.cut(first)
@@ -291,3 +304,84 @@ def test_a_failover_waits_for_a_removed_standby_only_while_it_can_confirm_commit
         wait_for_insert(cluster, databases, 4)
         assert databases.name_at(VIP) in {first, second, third} - {holder}
         expect_rows({1, 2, 3, 4}, rows(databases))
+
+
+def share_application_name(databases: Databases) -> None:
+    first, *others = databases.names
+    conninfo = f"host={databases.address(first)} user=postgres application_name=standby"
+    for name in others:
+        databases.alter(name, primary_conninfo=conninfo)
+
+
+def senders(databases: Databases) -> list[str]:
+    return databases.query(VIP, "select application_name from pg_stat_replication").split()
+
+
+@contextmanager
+def replication_refused(databases: Databases, primary: str, standby: str) -> Iterator[None]:
+    file, address = databases.data(primary) / "pg_hba.conf", databases.address(standby)
+    rules = file.read_text()
+    file.write_text(f"host replication all {address}/32 reject\n{rules}")
+    databases.alter(primary)
+    sender = f"pg_stat_replication where client_addr = '{address}'"
+    databases.query(VIP, f"select pg_terminate_backend(pid) from {sender}")
+    yield
+    file.write_text(rules)
+    databases.alter(primary)
+
+
+def printed_status(cluster: SystemCluster, name: str) -> str:
+    return " ".join(quorumdog(cluster, name, "status").stdout.split())
+
+
+def is_ready(cluster: SystemCluster, name: str) -> bool:
+    return cluster.status(name)["failover"]["state"] == "ready"
+
+
+@contextmanager
+def removed_namesake() -> Iterator[tuple[SystemCluster, Databases]]:
+    """All standbys have one `application_name`. The last node is removed, but stays connected."""
+    shared = site("auto", "ANY 1 (*)", size=4, before_start=share_application_name)
+    with shared as (cluster, databases):
+        first, second, _, removed = cluster.names
+        cluster.wait("readiness", partial(is_ready, cluster, second), 120)
+        assert senders(databases) == ["standby"] * 3
+        remove(cluster, first, removed)
+        warning = f"a failover would wait for {removed}"
+        cluster.wait("the warning", lambda: warning in printed_status(cluster, second), 60)
+        assert insert(databases, 1)
+        yield cluster, databases
+
+
+@pytest.mark.extended
+def test_a_removed_standby_is_not_taken_for_a_disconnected_member_with_the_same_name() -> None:
+    """The primary then has one sender for each standby of the cluster."""
+    with removed_namesake() as (cluster, databases):
+        first, second, third, removed = cluster.names
+        with replication_refused(databases, first, third):
+            cluster.wait("the disconnection", lambda: len(senders(databases)) == 2, 30)
+            cluster.pause(STREAMING_MS / 1000 + 10)
+        cluster.wait("the reconnection", lambda: len(senders(databases)) == 3, 60)
+        assert f"a failover would wait for {removed}" in printed_status(cluster, second)
+        cluster.cut(first)
+        refusal = f"waits for {removed}"
+        cluster.wait("the refusal", lambda: refusal in str(cluster.status(second)), 60)
+        assert databases.primaries() <= {first}
+        cluster.heal(first)
+        wait_for_insert(cluster, databases, 2)
+        expect_rows({1, 2}, rows(databases))
+
+
+@pytest.mark.extended
+def test_a_stopped_removed_standby_is_forgotten_although_members_have_the_same_name() -> None:
+    with removed_namesake() as (cluster, databases):
+        first, second, third, removed = cluster.names
+        cluster.stop(removed, 60)
+        databases.fleet.kill(removed)
+        cluster.wait("readiness", partial(is_ready, cluster, second), 120)
+        assert "would wait" not in printed_status(cluster, second)
+        assert insert(databases, 2)
+        cluster.cut(first)
+        wait_for_insert(cluster, databases, 3)
+        assert databases.name_at(VIP) in {second, third}
+        expect_rows({1, 2, 3}, rows(databases))

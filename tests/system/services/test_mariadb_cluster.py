@@ -4,10 +4,13 @@ import os
 import shutil
 import signal
 import subprocess
+from contextlib import contextmanager
 from functools import partial
 
 import pytest
 
+from harness.processes import binary
+from tests.system.operator_actions import quorumdog
 from tests.system.services.mariadb_deadlock import deadlock
 from tests.system.services.test_agents import (
     MEMBERS,
@@ -19,7 +22,7 @@ from tests.system.services.test_agents import (
     wait_complete,
 )
 from tests.system.services.test_members import change
-from tests.system.services.test_replicated_servers import SMALL, WAIT_S
+from tests.system.services.test_replicated_servers import SMALL, WAIT_S, running, wait_for_socket
 from watchdog.cli.demo.lab import VIP, TooLateError
 
 pytestmark = pytest.mark.mariadb
@@ -174,4 +177,54 @@ def test_removing_the_lost_primary_does_not_promote_a_replica_that_has_lost_its_
         assert is_waiting()
         lab.command(second, "service", "promote", "db")
         lab.wait(lambda: sql(ROWS) == "1")
+        lab.cluster.expect_one_holder()
+
+
+def install_with_outsider(lab):
+    install(lab)
+    shutil.copytree(lab.file(MEMBERS[0], "mysql"), lab.file("gamma", "mysql"))
+
+
+@contextmanager
+def outside_replica(lab, primary):
+    """Run an asynchronous replica that quorumdog does not manage, on the witness's machine."""
+    data = lab.file("gamma", "mysql")
+    options = f"{SMALL} --datadir={data} --tmpdir={data} --socket={data}/socket --pid-file=pid"
+    options += " --server-id=9"
+    client = "mariadb", "--no-defaults", f"--socket={data}/socket", "-Ne"
+
+    def sql(text):
+        return subprocess.check_output((*client, text), text=True, timeout=WAIT_S).strip()
+
+    with running(*lab.cluster.lab.command("gamma", [binary("mariadbd"), *options.split()])):
+        wait_for_socket(data / "socket")
+        sql(
+            f"CHANGE MASTER TO MASTER_HOST = '{lab.cluster.address(primary)}',"
+            "MASTER_USER = 'repl', MASTER_PASSWORD = 'sesame', MASTER_USE_GTID = slave_pos;"
+            "START SLAVE"
+        )
+        yield sql
+
+
+@pytest.mark.extended
+def test_status_warns_of_an_outside_replica_only_while_it_confirms_commits():
+    with machines(SERVICE, before_start=install_with_outsider) as lab:
+        first, second = ready(lab)
+
+        def warns(node):
+            printed = " ".join(quorumdog(lab.cluster, node, "status").stdout.split())
+            assert "db" in printed
+            return "a server outside the cluster confirms its commits" in printed
+
+        as_client(lab, "CREATE TABLE t SELECT 1 AS i")
+        wait_complete(lab, first, second)
+        with outside_replica(lab, first) as sql:
+            lab.wait(lambda: sql("SHOW TABLES FROM app") == "t")
+            lab.cluster.pause(15)  # several samples of the primary
+            assert not any(map(warns, lab.cluster.names))
+
+            sql("STOP SLAVE; SET GLOBAL rpl_semi_sync_slave_enabled = ON; START SLAVE")
+            lab.wait(lambda: all(map(warns, lab.cluster.names)))
+            sql("SHUTDOWN")
+            lab.wait(lambda: not any(map(warns, lab.cluster.names)))
         lab.cluster.expect_one_holder()

@@ -418,6 +418,15 @@ def semi_sync_link(pair):
     reconnect(*pair, semi_sync=0)
 
 
+@pytest.mark.extended
+@pytest.mark.usefixtures("semi_sync_link")
+def test_both_servers_count_their_link_only_if_it_is_semi_synchronous(pair):
+    assert [one.sample().confirming for one in pair] == [1, 1]
+    pair[0].sql("SET GLOBAL rpl_semi_sync_master_enabled = OFF")  # or the next commit would wait
+    reconnect(*pair, semi_sync=0)
+    assert [one.sample().confirming for one in pair] == [0, 0]
+
+
 def test_no_connection_is_ended_unless_one_is_semi_synchronous(pair):
     primary = pair[0]
     kills = partial(primary.sql, "SHOW GLOBAL STATUS LIKE 'Com_kill'")
