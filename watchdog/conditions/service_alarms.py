@@ -93,7 +93,7 @@ UNSAFE_SETTINGS: Final = services.SERVICE_SETTINGS.variant(
 OUTSIDE_REPLICA: Final = UNSAFE_SETTINGS.variant(
     cause="{service} can lose writes in a failover, because a server outside the cluster confirms "
     "its commits",
-    remedy="see docs/reference/mariadb.md#replicas-outside-the-cluster",
+    remedy="find it with SHOW SLAVE HOSTS, and stop it or turn off its rpl_semi_sync_slave_enabled",
 )
 IDLE_EVENTS: Final = UNSAFE_SETTINGS.variant(
     cause="{service} does not run its scheduled events when it is promoted {here}"

@@ -330,6 +330,18 @@ def replication_refused(databases: Databases, primary: str, standby: str) -> Ite
     databases.alter(primary)
 
 
+@contextmanager
+def receiver_frozen(databases: Databases, primary: str, standby: str) -> Iterator[None]:
+    """The standby does not notice that its connection is closed."""
+    pid = int(databases.query(databases.address(standby), "select pid from pg_stat_wal_receiver"))
+    os.kill(pid, signal.SIGSTOP)
+    try:
+        with replication_refused(databases, primary, standby):
+            yield
+    finally:
+        os.kill(pid, signal.SIGCONT)
+
+
 def printed_status(cluster: SystemCluster, name: str) -> str:
     return " ".join(quorumdog(cluster, name, "status").stdout.split())
 
@@ -354,11 +366,12 @@ def removed_namesake() -> Iterator[tuple[SystemCluster, Databases]]:
 
 
 @pytest.mark.extended
-def test_a_removed_standby_is_not_taken_for_a_disconnected_member_with_the_same_name() -> None:
+@pytest.mark.parametrize("fault", [replication_refused, receiver_frozen])
+def test_a_removed_standby_is_not_taken_for_a_disconnected_member_with_its_name(fault) -> None:
     """The primary then has one sender for each standby of the cluster."""
     with removed_namesake() as (cluster, databases):
         first, second, third, removed = cluster.names
-        with replication_refused(databases, first, third):
+        with fault(databases, first, third):
             cluster.wait("the disconnection", lambda: len(senders(databases)) == 2, 30)
             cluster.pause(STREAMING_MS / 1000 + 10)
         cluster.wait("the reconnection", lambda: len(senders(databases)) == 3, 60)

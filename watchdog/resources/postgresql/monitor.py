@@ -135,6 +135,7 @@ CASE WHEN pg_is_in_recovery() THEN json_build_object(
      (SELECT source = 'command line' FROM pg_settings WHERE name = 'recovery_min_apply_delay') END,
   'has_lowered_default', {HAS_LOWERED_DEFAULT},
   'streaming', {IS_STREAMING},
+  'is_silent', (SELECT now() - last_msg_receipt_time > '45 s' FROM pg_stat_wal_receiver),
   'replay', (SELECT CASE
      WHEN {IS_CONFLICT} THEN 'blocked'
      WHEN wait_event = 'RecoveryPause' THEN 'paused'
@@ -551,6 +552,7 @@ def _decode(facts: dict[str, Any], data: Path) -> ServerState:
         backlog=position - replayed,
         replay=ReplayState(facts["replay"] or ReplayState.RUNNING),
         is_streaming=facts["streaming"],
+        is_receiver_silent=bool(facts.get("is_silent")),
         has_lowered_default=bool(facts.get("has_lowered_default")),
         is_delay_fixed=bool(facts.get("is_delay_fixed")),
     )

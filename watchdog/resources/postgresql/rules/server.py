@@ -244,6 +244,8 @@ class ServerState(NamedTuple):
     """How `why` fits into a sentence; NONE if it quotes an error."""
     starting_senders: tuple[str, ...] = ()
     """The names of the clients that join the `senders` once they have caught up."""
+    is_receiver_silent: bool = False
+    """The WAL receiver has had no message for 45 s. By default it asks for one after 30 s."""
 
     @property
     def extent(self) -> WalExtent:

@@ -28,8 +28,8 @@ from watchdog.resources.postgresql.rules.synchronous import CommitPolicy
 
 STREAMING_MS: Final = 60_000
 """How long a member must report that it streams, before a sender counts as that member rather than
-as a removed standby with the same name. This is the default `wal_receiver_timeout`: a standby can
-take that long to notice that the primary has closed its connection."""
+as a removed standby with the same name. A standby notices a lost connection sooner; see
+`ServerState.is_receiver_silent`."""
 
 
 class PolicyBarrier(NamedTuple):

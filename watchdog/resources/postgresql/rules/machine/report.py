@@ -141,7 +141,7 @@ def _payload(state: KeeperState, record: PrimaryRecord) -> KeeperPayload:
         awaits_list_proof=position is not None and list_effect.is_awaited_by_standby(view),
         held_back_end=view.server.position if is_held_back else 0,
         profile=profile,
-        is_streaming=view.server.is_streaming,
+        is_streaming=view.server.is_streaming and not view.server.is_receiver_silent,
         is_stalled=view.is_standby and view.poll.disk.is_stalled,
         disk=state.disks.published(view, record),
         pair=_pair_report(state, record),

@@ -184,10 +184,10 @@ def test_a_shortened_policy_keeps_the_application_names_if_they_fit(count, is_ke
     assert (len(stored.aliases), (nodes[0], "s") in stored.aliases) == (30, is_kept)
 
 
-@pytest.mark.parametrize("is_streaming", [True, False])
-def test_a_standby_tells_its_peers_whether_it_streams(is_streaming):
-    sent = report.report_of(standby(is_streaming=is_streaming)).payload
-    assert payload.read(sent, "b").is_streaming == is_streaming
+@pytest.mark.parametrize("fault", [{}, {"is_streaming": False}, {"is_receiver_silent": True}])
+def test_a_standby_tells_its_peers_whether_it_streams(fault):
+    sent = report.report_of(standby(**fault)).payload
+    assert payload.read(sent, "b").is_streaming == (not fault)
 
 
 def test_the_tasks_learn_of_a_removed_standby():
