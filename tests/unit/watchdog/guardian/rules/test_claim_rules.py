@@ -203,6 +203,7 @@ def test_the_cleanup_at_start_has_the_time_for_the_hook_and_the_vips():
         (act.KillServer, "EIO", "database server: it may still run; EIO"),
         (act.KillServices, "EIO", "services: not all have stopped; EIO"),
         (act.RemoveVips, "EIO", "vip: not removed yet"),
+        (act.KillHooks, "", "hooks: kill what is left"),
     ],
 )
 def test_a_failed_teardown_names_what_is_left(silent, error, text):
@@ -305,3 +306,68 @@ def test_a_round_that_is_opened_again_is_kept_as_the_newest():
     for number in (*range(ROUNDS_MAX), 0, ROUNDS_MAX):
         rounds.open(1, number, at(0))
     assert [bool(rounds.problem(1, number, at(0))) for number in (0, 1)] == [False, True]
+
+
+@pytest.mark.parametrize("is_dirty", [True, False])
+def test_the_cleanup_at_start_runs_the_de_escalation_hook_only_if_it_is_owed(is_dirty):
+    rig = Rig(ledger=act.LedgerRecord(4, dirty=is_dirty)).start()
+    assert bool(only(act.StartHook, rig.seen)) is is_dirty
+
+
+def test_a_refused_claim_logs_its_first_cause():
+    rig = Rig(policy(has_server=True), act.LedgerRecord(7, dirty=False)).start()
+    rig.open()
+    assert act.WriteLog("escalate_refused", "epoch 5 is below the last one, 7") in rig.escalate()
+
+
+def test_a_vip_that_cannot_be_added_raises_an_alarm_with_the_cause():
+    actions = waiting_for(act.AddVips).feed(act.VipsAdded(False, "no such interface"))
+    assert act.RaiseAlarm("vip_failed", "no such interface") in actions
+
+
+def test_a_write_during_teardown_stores_the_primary_that_was_started_meanwhile():
+    rig = waiting_for(act.KillServer)
+    rig.silent.add(act.SaveLedger)
+    rig.feed(act.ServerRegistered("second"))
+    rig.deescalate()
+    rig.feed(act.ServerRegistered("third"), act.LedgerSaved(True, ""))
+    assert stored(rig).server == "third"
+
+
+def test_a_reply_of_the_watchdog_adds_no_vip_before_the_epoch_is_on_disk():
+    rig = waiting_for(act.SaveLedger, watchdog_ns=1000 * MS)
+    assert rig.feed(act.WatchdogArmed(1, True)) == []
+
+
+def test_the_kill_of_a_hook_at_its_timeout_does_not_confirm_a_later_teardown():
+    rig = waiting_for(
+        act.StartHook, act.KillHooks, has_de_escalation=False, escalation_timeout_ns=100 * MS
+    )
+    (earlier,) = only(act.KillHooks, rig.wait(100))
+    (last,) = only(act.KillHooks, rig.deescalate())
+    assert sent(rig.feed(act.HooksKilled(earlier.ticket))) == []
+    assert sent(rig.feed(act.HooksKilled(last.ticket))) == [Off(2)]
+
+
+def test_a_refused_renewal_of_an_expiring_gate_is_logged_only_if_its_retry_fails_too():
+    rig = waiting_for(**GATE)
+    rig.silent.add(act.ArmGate)
+    rig.wait(600)
+    rig.open()
+    rig.extend()
+    refusals = [rig.feed(act.GateArmed(1, 2, False, "expired")) for _ in range(2)]
+    assert [only(act.WriteLog, actions) for actions in refusals] == [
+        [],
+        [act.WriteLog("gate_refused", "round 2: expired")],
+    ]
+
+
+def test_a_gate_that_is_recreated_before_its_reload_applies_does_not_limit_the_lease():
+    rig = waiting_for(**BARE)
+    rig.feed(act.PlanChangeRequested(policy(), added="10.0.0.100"))
+    rig.feed(act.GateChecked(True, "flushed"))
+    rig.wait(600)
+    rig.open()
+    rig.extend()
+    rig.wait(600)
+    assert rig.deadline.is_on

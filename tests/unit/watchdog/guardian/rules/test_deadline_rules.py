@@ -15,6 +15,7 @@ from tests.unit.watchdog.guardian.rig import (
 )
 from watchdog.child.packets import (
     CLAIMS_MAX,
+    QUOTED_CLAIM,
     STORE_EPOCH,
     CheckReady,
     Escalated,
@@ -25,6 +26,8 @@ from watchdog.child.packets import (
     ProbeVip,
     ReadyChecked,
     Reannounce,
+    VipAnswered,
+    VipClaims,
 )
 from watchdog.guardian.rules import actions as act
 from watchdog.timing.instant import MS, SECOND
@@ -221,3 +224,54 @@ def test_a_node_whose_hooks_cannot_run_is_not_ready():
 def test_nothing_is_sent_to_a_closed_socket():
     rig = Rig().start().on()
     assert sent(rig.feed(act.StopRequested(), act.NodeClosed("closed"))) == []
+
+
+def test_a_process_that_has_exited_is_not_welcomed():
+    rig = Rig().start()
+    rig.feed(act.NodeExited(1))
+    assert rig.say(NodeUp(INC)) == []
+
+
+@pytest.mark.parametrize(
+    "event",
+    [
+        act.ProbeAnswered(VipAnswered("02:00", True), b"claim"),
+        act.CacheTested("10.0.0.100", b"claim"),
+    ],
+)
+def test_the_addresses_that_an_alarm_quotes_are_sent_before_it(event):
+    quoted, _ = only(act.SendToNode, Rig().start().on().feed(event))
+    assert sent([quoted]) == [VipClaims(QUOTED_CLAIM, (b"claim",))]
+
+
+def test_a_vip_that_cannot_be_rolled_back_is_reported_at_once():
+    rig = Rig().start()
+    rig.feed(act.PlanChangeRequested(policy(), added="10.0.0.101"), act.VipsProtected("", False))
+    actions = rig.feed(act.VipsSwitched("busy", is_stuck=True))
+    assert only(act.ReplyToPlanChange, actions) == [act.ReplyToPlanChange("busy")]
+    assert only(act.RaiseAlarm, actions) == [act.RaiseAlarm("vip_failed", "busy")]
+
+
+def test_a_reload_that_keeps_the_vips_still_waits_for_a_teardown():
+    rig = Rig().start().on()
+    rig.silent.add(act.RemoveVips)
+    rig.deescalate()
+    rig.feed(act.PlanChangeRequested(policy()))
+    assert not only(act.SwitchVips, rig.feed(act.VipsProtected("", False)))
+    assert only(act.SwitchVips, rig.feed(act.VipsRemoved(True, "")))
+
+
+@pytest.mark.parametrize(
+    ("is_releasing", "cause"),
+    [(False, "the next lease of the kernel gate"), (True, "acquiring or releasing the VIPs")],
+)
+def test_a_reload_that_times_out_names_what_it_waited_for_last(is_releasing, cause):
+    rig = Rig(policy(**GATE, soft_ns=20 * SECOND, hard_ns=30 * SECOND)).start().on()
+    rig.feed(act.PlanChangeRequested(policy(), added="10.0.0.101", takeover=True))
+    rig.feed(act.VipsProtected("", True))
+    if is_releasing:
+        rig.silent.add(act.RemoveVips)
+        rig.deescalate()
+    rig.pass_to(rig.ms + 10_000)
+    (reply,) = only(act.ReplyToPlanChange, rig.feed(act.TimerFired()))
+    assert cause in reply.why

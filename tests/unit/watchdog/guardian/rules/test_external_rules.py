@@ -109,3 +109,10 @@ def test_a_failed_report_does_not_speed_up_the_calls_for_a_missing_address():
     answer(rule, State.PENDING, 100, "claim")
     answer(rule, State.UNKNOWN, 105)
     assert rule.due_ns == 110 * SECOND
+
+
+def test_a_move_is_timed_from_its_start_however_long_the_machine_has_run():
+    rule = Reconciler(BUDGET, 0)
+    rule.set_epoch(5, 1000 * SECOND)
+    answer(rule, State.PENDING, 1000, "claim")
+    assert (rule.location, rule.due_ns) == (State.PENDING, 1000 * SECOND + SECOND // 2)

@@ -535,3 +535,14 @@ def test_a_ticket_that_vanished_with_the_tables_is_not_used() -> None:
 def test_a_heartbeat_needs_no_ticket_without_a_gate() -> None:
     actions = GateState(policy(has_gate=False)).open_round(1, 2, at(0))
     assert actions == [act.SendToNode(RoundOpened(1, 2))]
+
+
+def test_a_lease_that_the_gate_got_in_full_is_not_topped_up() -> None:
+    assert asked_for(gated().on().wait(SOFT_MS - 1)) == []
+
+
+def test_every_waiting_request_gets_a_reply_when_the_tables_are_deleted() -> None:
+    backlog = GateJobQueue()
+    for job in (ticket(2), arm(1), DeleteTables()):
+        backlog.put(job)
+    assert [job for job, _ in backlog.refused] == [ticket(2), arm(1)]

@@ -29,3 +29,9 @@ def test_an_advance_ticket_is_usable_shortly_before_the_next_heartbeat():
 def test_adding_a_de_escalation_hook_needs_a_restart():
     new = changed(PLAN, hooks=HookPlan(de_escalation=("/etc/hook",)))
     assert needs_restart(PLAN, new).startswith("adding or removing hooks.de_escalation")
+
+
+@pytest.mark.parametrize(("device", "timeout_ms"), [("/dev/watchdog", 5000), ("", 0)])
+def test_a_claim_waits_for_the_watchdog_only_if_a_device_is_configured(device, timeout_ms):
+    plan = changed(PLAN, watchdog_device=device, watchdog_timeout_ms=5000)
+    assert policy_of(plan).watchdog_ns == timeout_ms * MS

@@ -137,3 +137,12 @@ def test_a_late_request_of_an_exited_process_does_not_prolong_the_shutdown():
     before = node.dues
     node.on_still_voting(at(2))
     assert node.dues == before
+
+
+def test_each_further_copy_of_an_exit_release_has_a_timer():
+    node = running()
+    node.arm(WILL)
+    node.on_exited(at(0), 1)
+    node.on_off(at(0), is_exit_release_allowed=True)
+    assert names(poll(node, 0)) == ["SendExitRelease"]
+    assert timers_ms(node) == [20, 40, 50]

@@ -366,3 +366,9 @@ def test_other_teardown_reasons_are_not_attributed_to_scheduling_delays() -> Non
 def test_a_failed_hook_leaves_the_watchdog_armed_only_with_self_fence(self_fence, is_closed):
     backstops = Backstops(policy(watchdog_ns=10_000 * MS, self_fence=self_fence))
     assert bool(only(act.CloseWatchdog, backstops.disarm(is_hook_failed=True))) == is_closed
+
+
+@pytest.mark.parametrize("how", ["watchdog", "sysrq"])
+def test_a_clean_teardown_does_not_reset_a_machine_with_self_fence(how: str) -> None:
+    rig = watched(watchdog_ns=T_HW_MS * MS, self_fence=how).on()
+    assert {"CloseWatchdog", "Fence"} & {*names(rig.deescalate())} == {"CloseWatchdog"}

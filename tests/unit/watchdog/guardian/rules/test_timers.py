@@ -144,3 +144,9 @@ def test_a_lasting_conflict_raises_its_alarm_every_thirty_seconds():
 
 def test_the_last_millisecond_is_waited_for_at_once_and_a_passed_deadline_not_at_all():
     assert wake_for_next_ns(at(0), [Due(at(0), 0), Due(at(0), MS)]) == MS
+
+
+def test_the_retry_of_the_last_kill_counts_from_that_kill_after_a_stall():
+    rule, _ = teardown(is_running=True)
+    assert names(rule.on_hooks_killed(1, at(600))) == ["KillHooks"]
+    assert ["KillHooks" in names(rule.poll(at(ms))) for ms in (649, 650)] == [False, True]

@@ -169,3 +169,25 @@ def test_an_unusable_vip_raises_an_alarm_until_it_can_be_added() -> None:
     assert "Announce" in names(back)
     rig.feed(lacking)
     assert act.SendToNode(Warned("vip_left_out", "")) in rig.deescalate(), "over with the tenure"
+
+
+def test_a_new_announcement_is_repeated_after_a_second_like_the_first() -> None:
+    """Its frame may get lost too."""
+    rig = Rig(policy(**VIP_ONLY)).start().on()
+    rig.wait(500)
+    rig.open()
+    rig.extend()
+    rig.say(Reannounce())
+    rig.wait(500)
+    rig.open()
+    rig.extend()
+    assert names(rig.wait(500)) == ["Announce"]
+
+
+def test_an_interface_that_was_down_is_announced_before_the_hook_runs_again() -> None:
+    """Clients need not wait while the hook's process is spawned."""
+    rig = Rig().start().on()
+    rig.wait(300)
+    actions = rig.feed(act.InterfaceChanged("eth0 is up again", was_down=True))
+    kinds = [type(action) for action in actions]
+    assert kinds.index(act.Announce) < kinds.index(act.RepeatHook)
