@@ -337,6 +337,7 @@ STALE = ranked("b", may_be_stale=True)
     standby_lacks_only_unconfirmed_wal=([STALE, ranked("c")], 10, ""),
     another_standby_has_it=([STALE, ranked("c", 11)], 11, ""),
     no_standby_has_restarted=([ranked("b"), ranked("c")], 11, ""),
+    primary_still_runs=([ranked("a", 0)], 11, ""),
 )
 def test_a_server_that_may_run_on_a_snapshot_vouches_for_no_commit(answers, reported, awaited):
     found = choose(answers, LAST_SYNCHRONOUS._replace(position=12, replicated=reported), [*"abc"])
@@ -375,6 +376,7 @@ def test_a_doubt_about_the_policy_does_not_let_a_snapshot_vouch_for_earlier_comm
     forked=({}, {}, {"is_fork": True}, False),
     diverged=({}, {}, {"position": 20}, False),
     old_primary=({}, {}, {"position": 0}, False),
+    later_timeline=({}, {}, {"timeline": 3}, False),
 )
 def test_a_standby_fetches_the_timeline_of_a_failed_primary(source, receiver, changes, is_fetched):
     able = CandidateProfile(can_fetch_timeline=True)
@@ -382,3 +384,57 @@ def test_a_standby_fetches_the_timeline_of_a_failed_primary(source, receiver, ch
     behind = answer("b", 10, 1, profile=able._replace(**receiver))._replace(**changes)
     found = choose([own, behind], LastPrimary(A_WROTE), NAMES)
     assert (found.node, found.transfer) == ((None, (own, "b")) if is_fetched else ("a", None))
+
+
+FAILED_PRIMARY = ranked("a", 20, Drawback.FAILED, can_fetch_timeline=True)
+
+
+def able(node, position, timeline, **profile):
+    return ranked(node, position, timeline=timeline, can_fetch_timeline=True, **profile)
+
+
+@cases(
+    ("standbys", "node", "transfer"),
+    one_has_all_wal=([able("b", 20, 2), able("c", 10, 1)], "b", None),
+    best_has_tried_in_vain=([able("b", 15, 2, has_fetched=True), able("c", 10, 2)], "a", None),
+    one_has_diverged=([able("b", 20, 1), able("c", 10, 1)], None, (FAILED_PRIMARY, "c")),
+)
+def test_only_a_standby_that_needs_the_timeline_delays_the_promotion(standbys, node, transfer):
+    found = choose([FAILED_PRIMARY, *standbys], LAST, NAMES)
+    assert (found.node, found.transfer) == (node, transfer)
+
+
+@cases(
+    ("nodes", "last", "lost", "assumes_policy"),
+    all_servers_answer=("abc", LAST_SYNCHRONOUS, 0, False),
+    one_is_absent=("ab", LAST_SYNCHRONOUS, 0, True),
+    asynchronous=("ab", LAST, None, False),
+)
+def test_the_last_primary_cites_the_policy_only_as_its_sole_proof(
+    nodes, last, lost, assumes_policy
+):
+    found = choose([ranked(node) for node in nodes], last, [*"abc"])
+    assert (found.node, found.lost, found.assumes_policy) == ("a", lost, assumes_policy)
+
+
+def test_an_unmeasured_primary_awaits_no_standby_if_none_is_known_to_have_confirmed_a_commit():
+    last = LastPrimary(A_WROTE, policies=[WAITS._replace(waits=False)], is_position_outdated=True)
+    assert choose([ranked("a"), ranked("b", 11)], last, [*"abc"]).node == "b"
+
+
+@cases(
+    "answers",
+    last_primary=[promoted("a", 10), STALE, ranked("c")],
+    restarted_standby=[
+        ranked("b", 99, timeline=3, promoted_in=10, may_be_stale=True)._replace(is_fork=True),
+        ranked("c"),
+    ],
+)
+def test_a_possible_snapshot_does_not_hold_up_an_interrupted_promotion(answers):
+    found = choose(answers, LAST_SYNCHRONOUS._replace(replicated=11), [*"abc"])
+    assert found.node == answers[0].node
+
+
+def test_a_possible_snapshot_does_not_hide_that_an_absent_standby_would_suffice():
+    found = choose([STALE], LAST_SYNCHRONOUS._replace(replicated=11), [*"abc"])
+    assert found.why.startswith("waits for c or a")

@@ -8,15 +8,17 @@ from tests.unit.watchdog.resources.postgresql.rules.machine.situations import (
     OLDER,
     POSITION,
     PRIMARY,
+    STANDBY,
     cases,
     leader,
     standby,
     vary,
 )
 from watchdog.resources.postgresql.rules import payload, task_update
-from watchdog.resources.postgresql.rules.machine import events, report, storage
+from watchdog.resources.postgresql.rules.machine import commit_policy, events, report, storage
 from watchdog.resources.postgresql.rules.machine.commit_policy import STREAMING_MS
 from watchdog.resources.postgresql.rules.machine.step import step
+from watchdog.resources.postgresql.rules.server import DiskState, ServerRole
 from watchdog.resources.postgresql.rules.synchronous import (
     CommitPolicy,
     encoded_policy,
@@ -31,6 +33,7 @@ BOTH = NEW._replace(earlier=managed(1, "b"))
 ANY = CommitPolicy("*", aliases=(("b", "b"), ("c", "c")))
 LATER = POSITION + 9
 LOWERED = CRASHED._replace(is_commit_lowered_in_files=True)
+LACKS_A_VOLUME = STANDBY._replace(disk=DiskState(is_complete=False))
 
 
 def poll(names="c", position=POSITION, **flushed):
@@ -69,6 +72,13 @@ def stored_after(state, polls, later_ms=None):
     commit_was_lowered=(NEW, [poll(), LOWERED], NEW._replace(waits=False)),
     lowered_without_a_list=(CommitPolicy(), [poll(""), LOWERED], CommitPolicy()),
     list_was_cleared=(BOTH, [poll("")], CommitPolicy()),
+    new_barrier_after_a_promotion=(
+        OLD,
+        [poll(), poll()._replace(role=ServerRole.STANDBY), poll("c", LATER, c=POSITION)],
+        BOTH,
+    ),
+    files_are_unchanged=(NEW, [poll(), CRASHED._replace(names_in_files="c")], NEW),
+    a_standbys_list_confirms_no_commit=(NEW, [poll(), LACKS_A_VOLUME], NEW),
 )
 def test_the_old_list_counts_until_the_new_standbys_have_its_commits(stored, polls, expected):
     assert stored_after(leader(policy=stored), polls) == expected
@@ -193,3 +203,22 @@ def test_a_standby_tells_its_peers_whether_it_streams(fault):
 def test_the_tasks_learn_of_a_removed_standby():
     shown = task_update.updated_view(TaskView(), with_namesake(), has_polled=True)
     assert shown.removed_standbys == {"c": "s"}
+
+
+def test_the_files_of_a_crashed_standby_do_not_change_the_primarys_policy():
+    state = step(standby(policy=NEW), events.Polled(LOWERED, NOW))
+    assert payload.read(report.report_of(state).payload, "b").policy == NEW
+
+
+@cases(
+    ("loaded", "is_upheld_by_files", "is_verified"),
+    unchanged=(NEW, True, True),
+    next_reload_changes_it=(NEW, False, False),
+    list_was_restored_without_a_reload=(OLD, True, False),
+    level_was_restored_without_a_reload=(NEW._replace(waits=False), True, False),
+)
+def test_a_policy_is_verified_only_if_server_and_files_agree(
+    loaded, is_upheld_by_files, is_verified
+):
+    view = leader(policy=NEW, server={"policy": loaded}).view
+    assert commit_policy.is_verified(view, is_upheld_by_files=is_upheld_by_files) == is_verified

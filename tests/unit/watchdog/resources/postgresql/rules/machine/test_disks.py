@@ -17,6 +17,7 @@ from watchdog.resources.postgresql.rules import actions, payload
 from watchdog.resources.postgresql.rules.machine import (
     disks,
     events,
+    report,
 )
 from watchdog.resources.postgresql.rules.machine.disks import DISK_HUNG, SUCCESSOR_MS, DiskWatch
 from watchdog.resources.postgresql.rules.payload import (
@@ -31,6 +32,7 @@ from watchdog.resources.postgresql.rules.server import (
     ServerRole,
     ServerState,
 )
+from watchdog.resources.postgresql.rules.space import Space
 from watchdog.resources.postgresql.rules.synchronous import (
     CommitPolicy,
 )
@@ -195,3 +197,24 @@ def test_a_limit_that_a_timeout_has_raised_stays_until_replication_works(state, 
 def test_an_elected_standby_with_a_stalled_disk_gives_way_to_another(changes, phase, gives_way):
     view = with_disk(elected(**{"c": FIT, **changes}).view, STALLED)
     assert (disks.blocker(view, **phase) is not None) == gives_way
+
+
+@cases(("is_polled", "is_replaced"), begun_by_a_poll=(True, True), poll_hangs=(False, False))
+def test_a_heartbeat_neither_starts_nor_restarts_the_wait_for_a_successor(is_polled, is_replaced):
+    view = with_disk(LEADING, STALLED)
+    watch = watch_after(view) if is_polled else DiskWatch()
+    watch = watch.after(events.ClusterChanged(view.cluster), view)
+    later = view._replace(now_ms=view.now_ms + SUCCESSOR_MS)
+    assert watch_after(later, watch=watch).will_replace_primary(later) == is_replaced
+
+
+@cases(
+    ("changes", "hands_over"),
+    beside_a_witness=({"c": None, "w": {}}, True),
+    another_successor_is_full=({"c": FIT}, False),
+    crashed=({"c": None, "server": CRASHED}, False),
+)
+def test_a_running_primary_with_a_full_disk_asks_for_a_successor_with_space(changes, hands_over):
+    roomy = {"disk": FIT.disk._replace(has_space=True)}
+    state = leader(b=roomy, **changes, disk={"space": Space.FULL})
+    assert bool(report.report_of(state).unsuitable) == hands_over

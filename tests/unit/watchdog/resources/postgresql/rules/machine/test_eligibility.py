@@ -38,7 +38,7 @@ from watchdog.resources.postgresql.rules.machine.phases import (
 from watchdog.resources.postgresql.rules.machine.view import NOT_POLLED
 from watchdog.resources.postgresql.rules.payload import NO_RECORD
 from watchdog.resources.postgresql.rules.server import STALLED_MS, ServerRole
-from watchdog.status.reasons import NOT_HERE
+from watchdog.status.reasons import NOT_HERE, Reason, ReasonCode
 
 UNPOLLED = {"server": NOT_POLLED, "polls": {"has_concluded": False}}
 BY_HAND = {"role": ServerRole.PRIMARY, "timeline": TIMELINE + 1}
@@ -146,3 +146,13 @@ def test_peers_get_the_whole_remedy_of_an_outdated_standby(size):
 def test_the_standby_of_a_pair_reports_both_commands_despite_a_long_name():
     text = eligibility.blocker(pair(orphan(), pair_peer="a" * 29, vote_source="")).text
     assert text[:TEXT_MAX].endswith("a` and `quorumdog takeover --accept-loss` here")
+
+
+@cases(
+    ("changes", "clause"),
+    older_timeline=({"timeline": 1}, "its PostgreSQL server is an old primary"),
+    same_timeline=({}, "a has written on the same timeline"),
+)
+def test_the_conflict_of_a_second_primary_reads_as_a_sentence(changes, clause):
+    text, form = eligibility.blocker(standby(role=ServerRole.PRIMARY, **changes))
+    assert Reason(ReasonCode.POSTGRESQL, NOT_HERE + text, form).clause.startswith(clause)

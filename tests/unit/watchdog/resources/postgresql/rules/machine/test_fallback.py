@@ -10,17 +10,20 @@ from tests.unit.watchdog.resources.postgresql.rules.machine.situations import (
     cases,
     elected,
     leader,
+    pair,
     standby,
     successor,
     vary,
 )
+from tests.unit.watchdog.resources.postgresql.rules.machine.test_disks import KEEPER_DOWN
 from watchdog.child.resource_api import NO_VIEW
 from watchdog.resources.postgresql.rules import payload
 from watchdog.resources.postgresql.rules.actions import OverrideStandbys
 from watchdog.resources.postgresql.rules.machine import events, report, schedule, selection, storage
 from watchdog.resources.postgresql.rules.machine.pair_primary import GRACE_MS
+from watchdog.resources.postgresql.rules.machine.pair_proof import PairProof
 from watchdog.resources.postgresql.rules.machine.step import step
-from watchdog.resources.postgresql.rules.payload import FallbackReport, PairReport
+from watchdog.resources.postgresql.rules.payload import FallbackReport, PairReport, Token
 from watchdog.resources.postgresql.rules.server import ReplayState
 from watchdog.resources.postgresql.rules.synchronous import CommitPolicy
 
@@ -102,6 +105,7 @@ def test_commits_continue_only_when_a_quorum_has_stored_this_fallback(changes, c
     option_is_off_there=(True, echo(CURRENT, obeys=False), False),
     absent=(True, None, True),
     never_seen=(False, None, False),
+    stale_report=(False, echo(CURRENT) | {"published": KEEPER_DOWN}, False),
 )
 def test_the_primary_remembers_whether_its_standby_obeys(before, peer, after):
     state = vary(DESERTED, is_fallback_obeyed=before, b=peer)
@@ -114,6 +118,7 @@ def test_the_primary_remembers_whether_its_standby_obeys(before, peer, after):
     keeper_is_starting=({"cluster": NO_VIEW}, True),
     option_is_off=({"may_fall_back": False}, False),
     failover_is_off=({"is_automatic": False}, False),
+    witness_was_removed=({"two_node": "fence"}, False),
 )
 def test_a_standby_reports_whether_it_obeys(changes, obeys):
     assert sent(with_witness(standby(), **changes)).fallback == (CURRENT, 0, obeys)
@@ -123,6 +128,40 @@ def test_a_standby_reports_whether_it_obeys(changes, obeys):
 def test_turning_the_option_off_does_not_make_the_standby_current(state, number):
     state = vary(state, may_fall_back=False, epoch=NEXT)
     assert storage.wanted_record(state).fallback_no == number
+
+
+@cases(
+    ("state", "changes", "number"),
+    count_continues=(ALONE, {}, OUTDATED),
+    caught_up_and_option_is_off=(
+        ALONE,
+        {"may_fall_back": False, "pair": {"wants_alone": False}},
+        None,
+    ),
+    just_alone_and_option_is_off=(ALONE, {"may_fall_back": False, "fallback_no": CURRENT}, None),
+    witness_was_removed=(pair(DESERTED, w=None), {}, None),
+)
+def test_a_reelected_primary_stores_no_number_that_misleads_a_failover(state, changes, number):
+    assert storage.wanted_record(vary(state, epoch=NEXT, **changes)).fallback_no == number
+
+
+@cases(
+    ("changes", "is_alone"),
+    synchronous=({}, True),
+    option_is_off=({"may_fall_back": False}, False),
+    asynchronous=({"server": {"policy": CommitPolicy()}}, False),
+)
+def test_a_new_primary_marks_its_standby_as_outdated_only_if_it_may_fall_back(changes, is_alone):
+    assert storage.wanted_record(with_witness(leader(), **changes)).is_alone == is_alone
+
+
+def test_a_standby_reports_that_it_obeys_before_it_has_a_number():
+    assert sent(with_witness(standby(), fallback_no=None)).fallback == (None, 0, True)
+
+
+def test_one_standby_that_would_not_obey_rules_a_fallback_out():
+    state = vary(DESERTED, members=THREE, b=echo(CURRENT), c=RELEASED)
+    assert not storage.wanted_record(state).is_fallback_obeyed
 
 
 def test_a_starting_keeper_does_not_take_a_pair_for_a_cluster_with_a_witness():
@@ -168,6 +207,7 @@ ELECTED = with_witness(elected())
     asynchronous={"w": RELEASED | {"policy": CommitPolicy(waits=False)}},
     loss_accepted={"fallback_no": OUTDATED, "may_lose": RECORD},
     has_all_wal={"fallback_no": OUTDATED, "a": answered("a", POSITION - 1)},
+    number_outranks_the_policy={"w": {"policy": POLICY._replace(waits=False)}},
 )
 def test_the_standby_is_promoted(changes):
     assert selection.due_promotion(vary(ELECTED, **changes)) is not None
@@ -191,6 +231,26 @@ def test_a_standby_that_may_be_outdated_waits_for_an_operator(changes):
 @cases("changes", both={}, no_number={"fallback_no": None}, other={"is_fallback_obeyed": False})
 def test_a_heartbeat_from_before_the_election_proves_nothing(changes):
     assert selection.choice(vary(ELECTED, w=echo(CURRENT, NEXT - 1), **changes)) is None
+
+
+@cases("primary", current=echo(CURRENT), outdated=echo(OUTDATED))
+def test_the_standby_stores_the_number_of_its_primary(primary):
+    state = with_witness(standby(), a=primary, fallback_no=CURRENT - 1)
+    assert storage.wanted_record(state).fallback_no == primary["fallback"].number
+
+
+def test_a_primary_that_has_run_alone_is_promoted_again_without_news_from_the_witness():
+    own = {"record": RECORD._replace(node="b")}
+    state = vary(ELECTED, **own, fallback_no=OUTDATED, w=echo(OUTDATED, 0) | own)
+    assert selection.due_promotion(state) is not None
+
+
+@cases("number", current=CURRENT, outdated=OUTDATED)
+def test_a_promise_counts_instead_of_the_number_once_the_witness_is_removed(number):
+    promise = PairReport(echo=Token(ELECTED.view.cluster.incarnation, NOW), promise_ms=1000)
+    state = pair(ELECTED, w=None, need=1, vote_source="fence", vote_since_ms=NOW)
+    state = vary(state, proof=PairProof((RECORD, promise)), fallback_no=number)
+    assert selection.due_promotion(state) is not None
 
 
 def test_the_loss_of_a_primary_without_the_option_does_not_make_a_fallback_possible():
@@ -231,6 +291,12 @@ def test_a_standby_that_holds_replay_back_counts_unless_commits_await_replay(cha
 def test_the_standby_stays_outdated_while_a_downgraded_primary_is_alone(before, is_alone, after):
     primary = RELEASED | {"pair": PairReport(is_alone=True) if is_alone else None}
     state = with_witness(standby(), a=primary, **before)
+    assert storage.wanted_record(state).fallback_no == after
+
+
+@cases(("before", "after"), caught_up=(OUTDATED, None), no_fallback=(CURRENT, CURRENT))
+def test_a_downgraded_primary_that_reports_it_is_not_alone_has_a_current_standby(before, after):
+    state = with_witness(standby(), a=RELEASED | {"pair": PairReport()}, fallback_no=before)
     assert storage.wanted_record(state).fallback_no == after
 
 

@@ -51,6 +51,10 @@ def test_the_position_is_sampled_once_per_interval(state):
     just_elected=leader(**MARKED, epoch=NEXT, record={"epoch": NEXT}),
     perhaps_within_a_record=standby(**MARKED, position=WAL_PAGE),
     crashed=standby(**MARKED, server=CRASHED),
+    asynchronous_and_unmeasured=standby(is_reached_outdated=True),
+    another_node_is_elected=standby(**MARKED, coordinator="c"),
+    primary_on_another_timeline=leader(**MARKED, timeline=TIMELINE + 1),
+    standby_on_an_older_timeline=standby(**MARKED, timeline=TIMELINE - 1),
 )
 def test_no_position_is_sampled(state):
     assert DUE.after(state.view).position == 0
@@ -99,3 +103,20 @@ def test_the_mark_still_applies_if_later_commits_may_not_have_waited(position, c
 @cases(("is_outdated", "mark"), in_doubt=(True, POSITION), asynchronous=(False, 0))
 def test_the_mark_advances_while_the_policy_is_only_in_doubt(is_outdated, mark):
     assert DUE.after(standby(**DOUBTED, is_reached_outdated=is_outdated).view).position == mark
+
+
+@cases(("position", "mark"), idle=(POSITION, POSITION), went_back=(POSITION - 1, 0))
+def test_a_sample_is_discarded_only_if_the_server_no_longer_has_that_wal(position, mark):
+    sample = DUE.after(standby(**MARKED).view)
+    assert sample.after(standby(**MARKED, position=position).view).position == mark
+
+
+@cases(
+    "changes",
+    no_mark={"flushed": 0},
+    asynchronous={"policy": CommitPolicy()},
+    later_primary={"c": {"record": {"epoch": NEXT, "timeline": TIMELINE + 1, "node": "c"}}},
+)
+def test_a_standby_that_is_behind_counts_unless_a_mark_covers_the_last_primarys_commits(changes):
+    state = orphan(**MARKED, receiver=detached(timeline=TIMELINE - 1))
+    assert selection.own_answer(vary(state, **changes)).answer

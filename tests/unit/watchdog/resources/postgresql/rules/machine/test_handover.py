@@ -169,6 +169,7 @@ def test_a_stopping_daemon_does_not_wait_for_standbys_in_vain(changes):
     delayed=(comparing(successor="b", b=at(drawbacks=Drawback.DELAYED)), "b is a delayed"),
     lagging=(comparing(successor="b", b=at(POSITION - 1)), "has not replayed"),
     lagging_after_the_shutdown=(down(successor="b", b=at(POSITION - 1)), "has not received"),
+    first_failure_outlasts_a_hang=(comparing(handover={"result": FAILED}, poll=HUNG), "disk full"),
 )
 def test_the_operator_learns_why_a_switchover_failed(state, why):
     found = result(vary(state, now_ms=LATE))
@@ -185,6 +186,10 @@ def test_the_operator_learns_why_a_switchover_failed(state, why):
     unreachable_peer_might_promote=(comparing(must=True, b=MANUAL, c=None, now_ms=LATE), STOP),
     only_server=(comparing(must=True, members=("a",)), STOP),
     cancelled=(resuming(), RestartPrimary(EPOCH)),
+    stop_despite_a_stalled_disk=(
+        comparing(must=True, b=at(), disk={"stalled_ms": STALLED_MS}),
+        STOP,
+    ),
 )
 def test_a_switchover_stops_releases_or_restarts_the_primary(state, action):
     found = handover.due_action(state)
@@ -202,6 +207,9 @@ def test_a_switchover_stops_releases_or_restarts_the_primary(state, action):
     already_released=comparing(handover={"result": DONE}, must=True, b=MANUAL, c=MANUAL),
     crashed_instead_of_shut_down=resuming(server=CRASHED),
     restart_has_begun=resuming(running=RunningAction(RestartPrimary(EPOCH), RECORD)),
+    silent_primary_of_a_stopping_daemon=comparing(must=True, b=at(), poll=SILENT),
+    shutdown_would_hang_on_the_disk=comparing(b=at(), disk={"stalled_ms": STALLED_MS}),
+    only_standby_is_paused=comparing(b=at(drawbacks=Drawback.PAUSED), c=None),
 )
 def test_a_switchover_leaves_the_server_alone(state):
     assert handover.due_action(state) is None
@@ -294,6 +302,7 @@ def test_the_election_learns_who_takes_part_in_a_switchover(state, progress):
     coordinator_is_not_the_primary=standby(coordinator="c"),
     standby_on_an_old_timeline=standby(timeline=1),
     standby_with_a_stalled_disk=standby(disk={"stalled_ms": STALLED_MS}),
+    primary_would_break_its_promise=leader(pair={"must_stop": True}),
 )
 def test_the_election_neither_waits_for_nor_hands_over_to_an_unfit_server(state):
     assert handover.progress(state) == PENDING
@@ -305,6 +314,8 @@ def test_the_election_neither_waits_for_nor_hands_over_to_an_unfit_server(state)
     other_standby_has_caught_up=({"c": at()}, "c"),
     no_other_standby=({"c": None}, "b"),
     a_stop_cannot_wait_longer=({"must": True, "now_ms": LATE}, "b"),
+    a_stop_waits_at_first=({"must": True}, ""),
+    a_switchover_fails_instead=({"now_ms": LATE}, ""),
 )
 def test_a_standby_that_is_reported_dead_is_the_last_resort(changes, successor):
     state = down(b=at(), c=at(POSITION - 1), called_dead=("b",))

@@ -7,13 +7,14 @@ from tests.unit.watchdog.resources.postgresql.rules.machine.situations import (
     cases,
     handing_over,
     leader,
+    standby,
 )
 from tests.unit.watchdog.resources.postgresql.rules.machine.test_disks import FIT, KEEPER_DOWN
 from tests.unit.watchdog.resources.postgresql.rules.machine.test_step import polled, told
 from watchdog.plan.model import PostgresqlPlan
-from watchdog.resources.postgresql.rules.choice import CandidateProfile
-from watchdog.resources.postgresql.rules.machine import phases
-from watchdog.resources.postgresql.rules.server import DiskState, Unanswered
+from watchdog.resources.postgresql.rules.choice import CandidateProfile, Drawback
+from watchdog.resources.postgresql.rules.machine import phases, report
+from watchdog.resources.postgresql.rules.server import STALLED_MS, DiskState, Unanswered
 
 HUNG = SILENT._replace(unanswered=Unanswered(5000))
 BUSY = SILENT._replace(unanswered=Unanswered(5000, is_busy=True))
@@ -49,6 +50,11 @@ def seconds_kept(state, server):
     one_standby_works=(HUNG, {"b": ALSO_HUNG, "c": FIT}, 10),
     one_has_no_disk_probe=(HUNG, {"b": ALSO_HUNG, "c": {"profile": CandidateProfile()}}, 10),
     stale_report=(HUNG, {"b": ALSO_HUNG._replace(published=KEEPER_DOWN)}, 10),
+    the_other_is_drained=(
+        HUNG,
+        {"b": ALSO_HUNG, "c": {"profile": CandidateProfile(Drawback.INELIGIBLE)}},
+        310,
+    ),
 )
 def test_the_limit_depends_on_why_the_primary_is_silent(server, changes, seconds):
     assert seconds_kept(leader(**{"hung_ms": 10_000, **changes}), server) == seconds
@@ -81,3 +87,23 @@ def test_a_poll_does_not_outlast_the_hang_timeout_of_a_stalled_disk():
 @pytest.mark.parametrize("stalled_ms", [10_000, 11_000])
 def test_a_hang_timeout_that_expires_between_two_polls_awaits_no_whole_poll(stalled_ms):
     assert STALLED._replace(stalled_ms=stalled_ms, hung_ms=10_000).capped_ms(5000) == 500
+
+
+def test_a_primary_gets_half_the_limit_to_recover_after_a_standbys_disk_has_returned():
+    stalled = HUNG._replace(disk=DiskState(stalled_ms=STALLED_MS))
+    state = polled(leader(hung_ms=30_000), *[stalled] * 7, every_ms=5000)
+    assert seconds_kept(told(state, b=FIT), stalled) == 5 + 15
+
+
+@cases(("hung_ms", "seconds"), short_timeout=(10_000, 30), long_timeout=(60_000, 60))
+def test_a_standby_gets_the_hang_timeout_but_at_least_its_default(hung_ms, seconds):
+    state = polled(standby(hung_ms=hung_ms), HUNG)
+    assert polled(state, HUNG, every_ms=1000 * seconds - 1).view.is_standby
+    assert not polled(state, HUNG, every_ms=1000 * seconds).view.is_standby
+
+
+@cases(("after_ms", "left_s"), postponed=(29_999, 0), counting_down=(30_000, 30))
+def test_status_shows_the_countdown_once_spinning_no_longer_postpones_it(after_ms, left_s):
+    spinning = SILENT._replace(unanswered=Unanswered(after_ms, is_busy=True, may_spin=True))
+    state = polled(leader(hung_ms=60_000), spinning, every_ms=after_ms)
+    assert report.given_up_in_s(state, state.view.now_ms) == left_s

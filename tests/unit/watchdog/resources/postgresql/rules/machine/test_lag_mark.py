@@ -50,6 +50,7 @@ def test_the_position_is_stored_only_if_a_restart_could_hide_the_lag(state, mark
     standby_is_back=({"c": {}, "is_lag_unknown": True}, True),
     measured_again=({"is_reached_outdated": False, "is_lag_unknown": True}, False),
     synchronous=(LAGGING, False),
+    new_timeline=({"coordinator": "a", "a": {"record": {"epoch": NEXT, "timeline": 3}}}, False),
 )
 def test_an_unknown_lag_outlasts_a_restart_too(changes, is_unknown):
     state = vary(orphan(lag_max=STEP, is_reached_outdated=True, c=None), **changes)
