@@ -24,6 +24,7 @@ from watchdog.child.packets import (
     GatewayAnswered,
     OpenRound,
     ProbeGateway,
+    RivalSeen,
     VipAnswered,
 )
 from watchdog.conditions.alarms import AlarmName
@@ -257,6 +258,21 @@ def test_the_vips_are_probed_throughout_the_silence_and_the_gateway_at_its_end()
     assert [ms for ms in asked if asked[ms]] == [300, 800, 1300, 1551]
 
 
+def test_an_unanswered_probe_at_the_end_of_the_silence_is_retried_at_the_usual_rate():
+    _, probes, rule = contending()
+    passes_at(rule, 400, 1200)
+    probes.ask(RANK, ready(1651))
+    assert rule.next_ns(ready(1651)) == ns(1731)
+
+
+def test_the_test_runs_at_once_if_the_mode_takes_effect_after_the_peer_was_lost():
+    parts, _, rule = build(GatewayTakeover)
+    parts.roster.forget_hellos()
+    rule.update(READY)
+    assert rule.waits_for(READY).text == "b and the VIP must stay silent for 10.0 s"
+    assert passes_at(rule, *range(0, 11_000, 500)) == 10_000
+
+
 def test_the_status_names_what_the_test_waits_for():
     _, probes, rule = contending()
     assert rule.waits_for(ready(300)).text == "b and the VIP must stay silent for 1.2 s"
@@ -338,6 +354,13 @@ def test_a_candidate_keeps_the_vote_by_probes_that_carry_its_rank():
     assert node.loses_vote_at(1480)
 
 
+def test_a_node_that_gets_the_vote_before_its_first_probe_contends_at_once():
+    parts = pair_parts("gateway", has_vip=True)
+    parts.deciding_vote.take_over(VoteSource.PEER_EXIT, READY)
+    GatewayMode(parts).tick(READY)
+    assert taken(parts, ProbeGateway) == [ProbeGateway(0, ASK_NONE, RANK)]
+
+
 def test_an_ineligible_node_lets_the_vote_expire_although_the_gateway_answers():
     node = Gateway()
     node.parts.eligibility.is_healthy = False
@@ -409,6 +432,25 @@ def test_an_answer_for_a_vip_ends_the_election_after_a_takeover(role):
     assert not (node.parts.candidacy.ballot)
 
 
+def test_the_frame_of_a_holder_raises_no_split_brain_alarm_on_a_candidate():
+    node = Gateway().pass_test()
+    node.rule.receive(RivalSeen(7, RANK - 1), ready(2000))
+    assert AlarmName.SPLIT_BRAIN not in node.parts.out.alarms
+
+
+@pytest.mark.parametrize(
+    ("me", "rival_rank", "epochs_ahead", "stays"),
+    [("a", RANK - 1, 0, True), ("b", RANK, 0, False), ("b", RANK, 1, True)],
+)
+def test_of_two_holders_the_later_epoch_stays_and_then_the_first_name(
+    me, rival_rank, epochs_ahead, stays
+):
+    node = Gateway(me).take()
+    leadership = lead(node.parts)
+    node.rule.receive(RivalSeen(leadership.epoch - epochs_ahead, rival_rank), READY)
+    assert (bool(node.parts.active), node.has_vote(0)) == (stays, stays)
+
+
 def test_a_takeover_is_complete_once_the_returned_peer_grants_the_lease():
     node = Gateway().pass_test()
     leadership = lead(node.parts, 2000)
@@ -455,6 +497,19 @@ def test_a_resigning_leader_neither_renews_its_lease_nor_contends():
     leadership.phase = LeadershipPhase.RESIGNING
     node.rule.receive(GatewayAnswered(probe.rid), ready(20))
     assert (leadership.lease.start, node.tick(600)) == (None, [])
+
+
+def test_a_resigning_leader_keeps_the_vote_from_its_last_answered_probe():
+    node = Gateway().take()
+    leadership = lead(node.parts, 10)
+    node.tick(10, is_answered=True)
+    node.tick(510)
+    leadership.round_opened(1, 2, ready(510))
+    (probe,) = node.tick(510)
+    leadership.phase = LeadershipPhase.RESIGNING
+    node.rule.receive(GatewayAnswered(probe.rid), ready(520))
+    node.tick(520)
+    assert node.loses_vote_at(1410)
 
 
 def test_a_leader_sends_no_probe_for_the_vote_before_its_first_heartbeat():

@@ -59,7 +59,9 @@ def test_only_polls_that_the_guardian_misses_in_a_row_end_the_process():
     assert parts.has_exited
 
 
-def exits_beside_a_frozen_guardian(mode, *, is_off=False, off_failed=""):
+def exits_beside_a_frozen_guardian(
+    mode, *, is_off=False, off_failed="", may_services_run=False, is_peer_heard=True
+):
     parts = parts_of(given=settings(names="ab", two_node=mode))
     parts.deciding_vote.mode = mode
     parts.guardian.welcomed(Welcome(0, off_clean=is_off))
@@ -67,8 +69,9 @@ def exits_beside_a_frozen_guardian(mode, *, is_off=False, off_failed=""):
         parts.guardian.failed_to_go_off(0, off_failed)
     watch = SilentGuardian(parts)
     for ms in range(0, 2 * POLLS_MAX * 1000, 1000):
-        hear(parts, ms)
-        watch.tick(ready(ms), may_services_run=False)
+        if is_peer_heard:
+            hear(parts, ms)
+        watch.tick(ready(ms), may_services_run=may_services_run)
         if parts.has_exited:
             return True
     return False
@@ -77,6 +80,15 @@ def exits_beside_a_frozen_guardian(mode, *, is_off=False, off_failed=""):
 @pytest.mark.parametrize(("mode", "exits"), [("fence", True), ("gateway", True), ("manual", False)])
 def test_a_node_exits_only_if_its_peer_can_then_take_over_automatically(mode, exits):
     assert exits_beside_a_frozen_guardian(mode) is exits
+
+
+@pytest.mark.parametrize(("mode", "exits"), [("fence", True), ("gateway", False)])
+def test_a_node_whose_services_may_still_run_exits_only_if_its_peer_will_fence_it(mode, exits):
+    assert exits_beside_a_frozen_guardian(mode, may_services_run=True) is exits
+
+
+def test_a_node_that_does_not_hear_its_peer_has_no_reason_to_exit():
+    assert not exits_beside_a_frozen_guardian("fence", is_peer_heard=False)
 
 
 def test_a_standby_whose_guardian_freezes_after_off_stays_and_is_not_taken_for_dead():

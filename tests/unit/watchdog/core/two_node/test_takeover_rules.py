@@ -192,6 +192,15 @@ def test_the_pause_between_attempts_doubles_up_to_thirty_seconds():
     assert fencing.rule.waiting.text == "powering b off"
 
 
+def test_a_connection_without_a_message_after_a_link_change_keeps_the_failure_in_the_status():
+    fencing = powering_off()
+    fencing.report(7000, "on")
+    fencing.rule.uplink_changed(ready(7000))
+    fencing.rule.peer_heard("b")
+    fencing.actions(7000)
+    assert fencing.rule.waiting.text == "the fence device reports b as on"
+
+
 def test_request_numbers_follow_the_clock_and_never_repeat():
     fencing = powering_off()
     for is_off in (False, True):
