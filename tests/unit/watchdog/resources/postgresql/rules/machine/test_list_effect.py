@@ -11,6 +11,7 @@ from tests.unit.watchdog.resources.postgresql.rules.machine.situations import (
     SILENT,
     cases,
     leader,
+    orphan,
     promoting,
     standby,
     vary,
@@ -27,9 +28,11 @@ from watchdog.resources.postgresql.rules.machine import (
     phases,
     schedule,
     start_window,
+    storage,
 )
 from watchdog.resources.postgresql.rules.machine.state import RunningAction
 from watchdog.resources.postgresql.rules.machine.step import step
+from watchdog.resources.postgresql.rules.payload import WalPosition
 from watchdog.resources.postgresql.rules.server import KeeperRecord, ServerRole, ServerState
 from watchdog.resources.postgresql.rules.synchronous import CommitPolicy, ListEffect, ListPhase
 
@@ -137,6 +140,9 @@ STREAMING = vary(UNHELD, flushed_by=(("B", POSITION + 1),))
     standby_is_behind=(vary(UNHELD, flushed_by=(("b", POSITION),)), True),
     another_client_is_close=(vary(UNHELD, flushed_by=(("x", POSITION + 1),)), True),
     position_is_unknown=(vary(STREAMING, is_reached_outdated=True), True),
+    no_longer_a_pair=(vary(UNHELD, two_node=""), False),
+    not_elected=(vary(UNHELD, epoch=0), False),
+    standby_knows_its_lag=(vary(UNHELD, now_ms=NOW), False),
 )
 def test_the_setting_alone_does_not_save_a_primary_from_its_kill(state, must_stop):
     assert state.pair.enforcing(state.view, NOW + 3000, 0, may_commit=True).must_stop == must_stop
@@ -175,6 +181,16 @@ FALLS_BACK = {
     hold=(UNHELD, ListTest(1, by_commit=True)),
     hold_is_not_set_yet=(vary(UNHELD, list_effect=ListEffect()), None),
     needless_hold=(vary(UNHELD, pair={"unheld_ms": None}), None),
+    standby_of_a_pair=(
+        vary(standby(**FALLS_BACK), two_node="fence", is_fallback_obeyed=False),
+        None,
+    ),
+    pair_without_the_option=(
+        vary(standby(**FALLS_BACK), two_node="fence", may_fall_back=False),
+        CHECKPOINT,
+    ),
+    promoted_without_the_option=(leader(list_effect=PENDING, epoch=RECORD.epoch + 1), CHECKPOINT),
+    primary_before_an_election=(leader(**FALLS_BACK, epoch=0), CHECKPOINT),
 )
 def test_only_a_hold_is_tested_with_a_commit_and_frequent_polls(state, test):
     assert schedule.due_list_test(state) == test
@@ -200,11 +216,28 @@ def test_a_proven_list_is_tested_again_when_only_it_limits_the_loss(changes, is_
     reloaded=(ServerRole.STANDBY, 101, False),
     clock_was_set_back=(ServerRole.STANDBY, 50, False),
     promoted=(ServerRole.PRIMARY, 100, False),
+    slowest_reload=(ServerRole.STANDBY, 90, True),
 )
 def test_the_stored_proof_of_a_standby_lasts_until_a_reload(role, loaded_s, is_effective):
     poll = SHOWN._replace(role=role, loaded_us=loaded_s * 10**6)
     state = after(standby(list_proven_us=100 * 10**6), poll)
     assert state.view.list_effect.is_effective == is_effective
+
+
+PROVEN = {"list_effect": EFFECTIVE, "list_proven_us": 100, "loaded_us": 200}
+
+
+@cases(
+    ("state", "proven_us"),
+    proven_after_a_reload=(standby(**PROVEN), 200),
+    not_proven_yet=(vary(standby(**PROVEN), list_effect=PENDING), 100),
+    only_a_new_session=(vary(standby(**PROVEN), loaded_us=99), 100),
+    second_primary=(standby(server=PRIMARY, **PROVEN), 100),
+    failover=(orphan(**PROVEN), 100),
+    switchover=(standby(a={"wal_position": WalPosition(2, POSITION)}, **PROVEN), 100),
+)
+def test_a_standby_stores_a_new_proof_unless_that_would_delay_a_promotion(state, proven_us):
+    assert storage.wanted_record(state).list_proven_us == proven_us
 
 
 STARTED = OBEYED._replace(checkpointer_us=7)
@@ -276,6 +309,8 @@ FAR = POSITION + 2 * list_effect.IN_TRANSIT
     just_promoted=({}, {"replicated": 0}, False),
     a_commit_waits=({"lacks_list_proof": False}, {}, False),
     fallback=({"names_override": ""}, {}, False),
+    failover_is_off=({}, {"is_automatic": False}, False),
+    commits_need_not_wait=({}, {"policy": {"waits": False}}, False),
 )
 def test_a_primary_far_ahead_of_its_standbys_tests_its_list(server, changes, is_due):
     state = leader(policy=SYNCHRONOUS, lag_max=0, replicated=POSITION, list_effect=EFFECTIVE)

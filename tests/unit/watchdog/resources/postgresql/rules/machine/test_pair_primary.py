@@ -275,6 +275,7 @@ CAUGHT_UP = vary(ALONE, pair={"standby": {"has_barrier": True}})
     the_primary_has_missed_a_poll=vary(CAUGHT_UP, poll=SILENT),
     the_withdrawal_is_still_being_stored=vary(CAUGHT_UP, is_alone=False),
     the_primary_has_a_new_timeline=vary(CAUGHT_UP, pair={"record": {"timeline": 1}}),
+    an_override_replaces_the_configured_list=vary(CAUGHT_UP, names_override='"b"'),
 )
 def test_a_returned_standby_is_not_trusted_yet_if(state):
     assert not polled(CAUGHT_UP).pair.wants_alone
@@ -398,6 +399,8 @@ AHEAD = vary(
     commits_wait_anyway=vary(AHEAD, server={"policy": {"names": "b"}}),
     the_standby_knows_its_lag=vary(AHEAD, now_ms=NOW + SILENT_MS - 1),
     the_promise_has_expired=vary(AHEAD, pair={"expires_ms": NOW}),
+    an_unknown_lag_has_no_limit=vary(AHEAD, lag_max=None, is_reached_outdated=True),
+    the_cluster_is_no_longer_a_pair=vary(AHEAD, two_node=""),
 )
 def test_asynchronous_commits_are_not_held_back_if(state):
     assert due(AHEAD) == OverrideStandbys('"b"')
@@ -440,3 +443,47 @@ def test_a_primary_that_does_not_hold_its_commits_is_killed_in_time(lag, limit_m
     view = state.view._replace(reached=POSITION + lag, is_reached_outdated=True)
     pairs = (state.pair.enforcing(view, NOW + limit_ms - ms, 0, may_commit=True) for ms in (1, 0))
     assert [pair.must_stop for pair in pairs] == [False, True]
+
+
+def test_commits_are_held_back_as_soon_as_the_configured_list_is_cleared():
+    assert due(vary(AHEAD, stored={"policy": CommitPolicy("b")})) == OverrideStandbys('"b"')
+
+
+@cases(("sync_ms", "limit_ms"), fast_disk=(0, 3000), slow_disk=(400, 5000))
+def test_the_time_for_a_hold_begins_when_it_is_needed_and_allows_for_the_disk(sync_ms, limit_ms):
+    view, now_ms = AHEAD.view, AHEAD.view.now_ms
+    pair = AHEAD.pair.enforcing(view, now_ms, sync_ms, may_commit=True)
+    pairs = (
+        pair.enforcing(view, now_ms + limit_ms - ms, sync_ms, may_commit=True) for ms in (1, 0)
+    )
+    assert [one.must_stop for one in pairs] == [False, True]
+
+
+def test_a_stopped_primary_is_not_blamed_for_commits_that_do_not_wait():
+    state = vary(AHEAD, server=CRASHED, reached=POSITION + 1001, pair={"unheld_ms": NOW})
+    assert not state.pair.enforcing(state.view, NOW + 10_000, 0, may_commit=False).must_stop
+
+
+@cases(
+    ("changes", "until_ms"),
+    last_promise=({}, NOW + PROMISE_MS),
+    just_renewed=({"pair": {"expires_ms": None}}, NOW + 22_000),
+    no_limit=({"lag_max": None}, 0),
+    no_longer_a_pair=({"two_node": ""}, 0),
+)
+def test_a_silent_keeper_costs_the_lead_only_while_a_promise_limits_the_loss(changes, until_ms):
+    state = vary(PAIRED, **changes)
+    assert state.pair.promised_until_ms(state.view) == until_ms
+
+
+def test_a_fallback_that_no_poll_has_seen_still_needs_a_proof_of_its_end():
+    state = after(ALONE, events.ActionBegun(FALL_BACK))
+    assert polled(polled(state)).pair.wants_alone
+    assert due(state) == OverrideStandbys(None, is_awaited=True)
+
+
+@cases(("streamed", "is_alone"), lacks_commits=(POSITION - 1, True), has_all=(POSITION, False))
+def test_a_fallback_ends_only_when_an_added_standby_has_its_commits_too(streamed, is_alone):
+    added = {"pair": HEARD._replace(streamed=streamed)}
+    state = vary(ALONE, two_node="", fallback_no=1, c=added)
+    assert polled(polled(state), position=POSITION + 100).pair.wants_alone == is_alone

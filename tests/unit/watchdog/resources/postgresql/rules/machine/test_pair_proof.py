@@ -3,10 +3,12 @@
 import pytest
 
 from tests.unit.watchdog.resources.postgresql.rules.machine.situations import (
+    EPOCH,
     PRIMARY,
     RECORD,
     cases,
     leader,
+    pair,
     standby,
     vary,
 )
@@ -249,3 +251,12 @@ def test_a_primary_of_a_larger_cluster_waits_for_no_single_peer():
 def test_a_comparison_without_the_deciding_vote_verifies_nothing():
     view = vary(FORMER, vote_source="", vote_since_ms=0).view
     assert PairProof().after(view).verified_vote_ms is None
+
+
+@cases(("served_epoch", "must_wait"), it_has_served=(EPOCH, False), it_has_not=(0, True))
+def test_a_new_keeper_need_not_ask_its_peer_if_the_primary_has_served_with_this_vote(
+    served_epoch, must_wait
+):
+    state = pair(leader(epoch=0, b=None), vote_source="operator", vote_since_ms=500)
+    view = vary(state, served_epoch=served_epoch).view
+    assert (PairProof().after(view).blocker(view, RECORD) is not None) == must_wait

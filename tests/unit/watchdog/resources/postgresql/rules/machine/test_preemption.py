@@ -74,3 +74,9 @@ def test_a_failover_awaits_the_job_that_has_started_its_standby():
 def test_an_action_ends_with_its_purpose(action, before, change):
     assert preemption.is_wanted(before, action, before.view)
     assert not preemption.is_wanted(vary(before, **change), action, before.view)
+
+
+@cases("action", rejoin_that_began_in_it=actions.Rejoin("a"), following=FOLLOW)
+def test_a_pause_does_not_interrupt(action):
+    state = standby(paused=True)
+    assert preemption.is_wanted(state, action, state.view)

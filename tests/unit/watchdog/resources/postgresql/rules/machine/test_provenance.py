@@ -55,6 +55,7 @@ def observed(state):
     data_from_before_the_promoted_standby=vary(PROMOTING, timeline=1),
     a_primary_that_never_was_a_member=vary(UPGRADED, member_in=0),
     a_timeline_that_nobody_has_recorded=vary(UPGRADED, timeline=3),
+    a_snapshot_without_flushed_wal=vary(LEADER, flushed=POSITION + 1),
 )
 def test_an_operators_data_is_recognized(state):
     assert observed(state).restored_in == state.view.stored.record.epoch
@@ -78,6 +79,7 @@ def test_an_operators_data_is_recognized(state):
     a_promotion_before_its_checkpoint=vary(PROMOTING, timeline=2),
     an_old_primary_after_an_upgrade=vary(UPGRADED, origin={"backup": 50}),
     the_primary_after_an_upgrade=vary(LEADER, hold={"provenance": Provenance()}, member_in=0),
+    a_promotion_with_an_accepted_loss=vary(PROMOTING, flushed=POSITION + 1),
 )
 def test_ordinary_data_needs_no_operator(state):
     assert observed(state).restored_in == 0

@@ -2,6 +2,7 @@
 
 from tests.unit.watchdog.resources.postgresql.rules.machine.situations import (
     CRASHED,
+    EPOCH,
     NEXT,
     NOW,
     POSITION,
@@ -13,6 +14,7 @@ from tests.unit.watchdog.resources.postgresql.rules.machine.situations import (
     cases,
     detached,
     elected,
+    promoting,
     standby,
     successor,
     vary,
@@ -45,6 +47,11 @@ def restarted(**changes):
     """A standby that has yet to find the end of its WAL, in a failover without other candidates."""
     state = elected(receiver=detached(is_end_known=False), is_end_known=False, w={})
     return vary(vary(state, c={"answered": DetachedState(NEXT, None)}), **changes)
+
+
+def checking(**changes):
+    """A delayed standby whose promotion must first read the role defaults at the end of its WAL."""
+    return promoting(Chosen, policy=CommitPolicy("b"), lag_max=0, apply_delay="1h", **changes)
 
 
 @cases(
@@ -81,6 +88,12 @@ def test_a_pause_is_overridden_if_the_cluster_cannot_commit_otherwise(state):
     another_standby_may_yet_confirm=needed(now_ms=NOW - 1),
     switchover=standby(a={"wal_position": WalPosition(TIMELINE, POSITION)}),
     old_timeline=standby(timeline=1),
+    peer_of_an_old_version_is_chosen=restarted(c=answered("c", profile=None), promoted_in=NEXT),
+    promoted_standby_is_simply_behind=elected(
+        c=answered("c", POSITION + 1, profile={"drawbacks": Drawback.INELIGIBLE}),
+        eligible=False,
+        promoted_in=NEXT,
+    ),
 )
 def test_only_queries_give_way_while_the_cluster_does_not_depend_on_this_standby(state):
     assert replay.urgency(state) is Urgency.WANTED
@@ -108,6 +121,9 @@ def test_replay_is_left_alone(state):
     not_afterwards=(standby(suspended_delay="1h", is_delay_restored=True), ""),
     not_without_need=(standby(**DELAYED), ""),
     not_unless_replay_waits=(needed(apply_delay="1h"), ""),
+    not_for_a_mere_backlog=(needed(apply_delay="1h", backlog=1), ""),
+    before_a_check_of_the_backlog=(checking(backlog=1), "1h"),
+    not_without_a_backlog_to_check=(checking(), ""),
 )
 def test_a_suspended_delay_is_on_disk(state, delay):
     assert replay.delay_to_store(state) == delay
@@ -125,6 +141,10 @@ def test_a_suspended_delay_is_on_disk(state, delay):
     delay_is_restored=(standby(suspended_delay="1h"), SetApplyDelay("1h")),
     delay_is_restored_once=(standby(suspended_delay="1h", is_delay_restored=True), None),
     server_is_down=(standby(suspended_delay="1h", server=CRASHED), None),
+    queries_end_before_the_delay=(
+        needed(suspended_delay="1h", apply_delay="1h", replay=ReplayState.BLOCKED),
+        TerminateQueries(),
+    ),
 )
 def test_replay_is_unblocked_only_as_far_as_needed(state, action):
     found = replay.due_action(state)
@@ -136,6 +156,7 @@ def test_replay_is_unblocked_only_as_far_as_needed(state, action):
     needed=(NEXT, Drawback.INELIGIBLE, Urgency.REQUIRED),
     peer_can_lead=(NEXT, Drawback.NONE, Urgency.WANTED),
     never_promoted=(0, Drawback.INELIGIBLE, Urgency.WANTED),
+    promotion_is_not_newer_than_the_record=(EPOCH, Drawback.INELIGIBLE, Urgency.WANTED),
 )
 def test_replay_goes_on_after_an_abandoned_promotion_if_no_peer_can_lead(
     promoted_in, drawbacks, urgency

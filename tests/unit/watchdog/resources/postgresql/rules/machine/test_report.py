@@ -2,12 +2,16 @@
 
 from tests.unit.watchdog.resources.postgresql.rules.machine.situations import (
     CRASHED,
+    NOW,
     POSITION,
     PRIMARY,
     RECORD,
     SILENT,
     STANDBY,
+    SYSTEM,
+    TIMELINE,
     cases,
+    handing_over,
     leader,
     orphan,
     standby,
@@ -18,15 +22,23 @@ from watchdog.conditions.postgresql_failover import POSTGRESQL_WARNING
 from watchdog.observation import Unknown
 from watchdog.resources.postgresql.rules import actions, payload
 from watchdog.resources.postgresql.rules.choice import CandidateProfile, Drawback
-from watchdog.resources.postgresql.rules.machine import report
+from watchdog.resources.postgresql.rules.machine import phases, report
 from watchdog.resources.postgresql.rules.machine.restore import Declared
 from watchdog.resources.postgresql.rules.machine.standby import Detached
 from watchdog.resources.postgresql.rules.machine.storage import FORK_POLLS
-from watchdog.resources.postgresql.rules.payload import DetachedState, PairReport, Token
+from watchdog.resources.postgresql.rules.payload import (
+    DetachedState,
+    PairReport,
+    Token,
+    WalPosition,
+)
 from watchdog.resources.postgresql.rules.server import (
+    STALLED_MS,
     KeeperRecord,
     ServerRole,
     ServerState,
+    SetupState,
+    Unanswered,
     WalExtent,
 )
 from watchdog.resources.postgresql.rules.synchronous import CommitPolicy, SynchronousStandbys
@@ -98,6 +110,8 @@ NEW = standby(stored=KeeperRecord())
     unreadable=(vary(NEW, server=CRASHED, poll={"unreadable": Unknown("data", "I/O error")}), None),
     starting=(vary(NEW, server=SILENT), None),
     a_witness=(vary(NEW, server=SILENT, has_server=False), 0),
+    a_first_primary=(vary(NEW, server=PRIMARY), None),
+    a_stopped_first_primary=(vary(NEW, server=CRASHED, setup=SetupState.FIRST_PRIMARY), None),
 )
 def test_a_new_node_does_not_hide_an_earlier_promotion(state, timeline):
     assert report.report_of(state).payload == payload.without_record(timeline)
@@ -108,6 +122,10 @@ def test_a_new_node_does_not_hide_an_earlier_promotion(state, timeline):
     the_primary=(leader(), 5),
     in_a_failover=(standby(receiver=DETACHED), 5),
     a_following_standby=(standby(), 0),
+    a_crashed_primary=(
+        leader(server=CRASHED, written=WalExtent(SYSTEM, TIMELINE, report.COARSE + 5)),
+        5,
+    ),
 )
 def test_the_primarys_position_is_exact_where_a_failover_needs_it(state, rest):
     assert sent(vary(state, reached=report.COARSE + 5)).reached == report.COARSE + rest
@@ -150,6 +168,7 @@ APPLYING = leader(
     b={"profile": CandidateProfile()},
 )
 ABANDONED = vary(APPLYING, senders=())
+FALLS_BACK = vary(ABANDONED, members=("a", "b"), may_fall_back=True, is_fallback_obeyed=True)
 
 
 @cases(
@@ -163,6 +182,9 @@ ABANDONED = vary(APPLYING, senders=())
         vary(APPLYING, senders=("db2",), b={"profile": CandidateProfile(Drawback.DELAYED, "db2")}),
         True,
     ),
+    a_witness_allows_a_fallback=(FALLS_BACK, False),
+    the_standby_would_ignore_a_fallback=(vary(FALLS_BACK, is_fallback_obeyed=False), True),
+    a_pair_must_await_its_promise=(vary(FALLS_BACK, two_node="fence"), True),
 )
 def test_the_standbys_learn_that_commits_hang(state, hangs):
     assert sent(state).lacks_standbys == hangs
@@ -176,6 +198,8 @@ def test_pair_reports_continue_in_a_grown_cluster_until_the_standby_has_caught_u
 
 
 STREAMING = standby(two_node="manual", is_streaming=True, backlog=30)
+REMOTE_APPLY = vary(STREAMING, policy=CommitPolicy("b", awaits_replay=True))
+WITNESSED = vary(REMOTE_APPLY, two_node="", members=("a", "b"), may_fall_back=True)
 
 
 @cases(
@@ -184,6 +208,9 @@ STREAMING = standby(two_node="manual", is_streaming=True, backlog=30)
     remote_apply=(vary(STREAMING, policy=CommitPolicy(awaits_replay=True)), POSITION - 30),
     disconnected=(vary(STREAMING, is_streaming=False), 0),
     an_old_timeline=(vary(STREAMING, timeline=1), 0),
+    delayed_in_a_pair=(vary(REMOTE_APPLY, apply_delay="1h"), POSITION - 30),
+    with_a_witness=(WITNESSED, POSITION - 30),
+    delayed_with_a_witness=(vary(WITNESSED, apply_delay="1h"), 0),
 )
 def test_the_standby_of_a_pair_confirms_only_what_would_release_a_commit(state, position):
     assert sent(state).pair.streamed == position
@@ -198,6 +225,38 @@ def test_a_promise_goes_only_to_a_standby_of_the_same_primary():
     )
     assert (sent(state).pair.echo, sent(state).pair.promise_ms) == (Token("B", 1), 9000)
     assert sent(vary(state, b={"record": {"timeline": 1}})).pair.promise_ms == 0
+
+
+def test_only_the_standby_of_a_pair_asks_for_a_promise():
+    assert sent(STREAMING).pair.wanted_ms > 0
+    assert sent(WITNESSED).pair.wanted_ms == 0
+
+
+def test_a_standby_echoes_that_the_primary_may_lack_its_start_lock():
+    assert sent(standby(unlock_notice=NOW)).unlock_notice == NOW
+
+
+@cases(
+    ("state", "end"),
+    standby=(standby(a={"wal_position": WalPosition(TIMELINE, POSITION)}), POSITION),
+    primary=(handing_over(phases.Comparing), 0),
+)
+def test_a_switchover_learns_what_a_delayed_standby_has_received(state, end):
+    assert sent(vary(state, apply_delay="1h")).held_back_end == end
+
+
+UNANSWERED = SILENT._replace(unanswered=Unanswered())
+
+
+def test_the_primary_learns_whether_a_standby_shares_its_hang():
+    assert sent(standby(poll=UNANSWERED)).is_unanswered
+    assert not sent(standby(poll=SILENT)).is_unanswered
+
+
+def test_only_a_standby_asks_not_to_be_awaited_because_of_its_disk():
+    stalled = {"disk": {"stalled_ms": STALLED_MS}}
+    assert sent(standby(server=stalled)).is_stalled
+    assert not sent(leader(server=stalled)).is_stalled
 
 
 # --- for the background tasks
@@ -216,6 +275,21 @@ def test_a_promise_goes_only_to_a_standby_of_the_same_primary():
 )
 def test_tasks_work_only_with_a_confirmed_primary(state, node):
     assert report.primary_node(state) == node
+
+
+RECOVERING = leader(poll=SILENT, hang={"silent_ms": NOW - report.BRIEF_MS})
+
+
+@cases(
+    ("state", "seconds"),
+    no_answer=(leader(poll=UNANSWERED, hang={"silent_ms": NOW, "unanswered_ms": NOW}), 30),
+    long_recovery=(RECOVERING, 25),
+    brief_recovery=(vary(RECOVERING, now_ms=NOW - 1), None),
+    pause=(vary(RECOVERING, paused=True), None),
+    standby=(standby(poll=SILENT, hang=RECOVERING.hang), None),
+)
+def test_status_counts_down_only_for_a_primary_that_will_be_given_up(state, seconds):
+    assert report.given_up_in_s(state, NOW) == seconds
 
 
 @cases(
@@ -256,3 +330,7 @@ def test_a_standby_relays_the_confirmed_position_once_a_failover_needs_it(state,
 def test_the_peers_learn_of_a_cleared_list_before_it_is_stored():
     state = leader(policy=CommitPolicy("b"), unpolled_lists=frozenset({""}))
     assert not sent(state).policy.is_synchronous
+
+
+def test_a_detached_standby_relays_the_confirmed_position_while_it_still_hears_the_primary():
+    assert sent(standby(receiver=DETACHED, replicated=POSITION)).replicated == POSITION

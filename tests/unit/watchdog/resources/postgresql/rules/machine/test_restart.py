@@ -2,7 +2,7 @@
 
 from tests.unit.watchdog.resources.postgresql.rules.machine import situations
 from tests.unit.watchdog.resources.postgresql.rules.machine.situations import cases, leader, standby
-from watchdog.resources.postgresql.rules.actions import Restart
+from watchdog.resources.postgresql.rules.actions import Restart, TerminateQueries
 from watchdog.resources.postgresql.rules.machine import events, phases, restart, schedule
 from watchdog.resources.postgresql.rules.machine.step import step
 from watchdog.resources.postgresql.rules.payload import WalPosition
@@ -42,3 +42,7 @@ def test_the_server_is_not_stopped_if(state, action):
 def test_a_waiting_request_ends_with_the_pause():
     state = step(leader(paused=True), events.RestartWanted(OF_PRIMARY))
     assert not restart.is_under_way(step(state, events.ClusterChanged(leader().view.cluster)))
+
+
+def test_another_action_does_not_pass_for_a_restart():
+    assert not restart.is_under_way(step(standby(), events.ActionBegun(TerminateQueries())))

@@ -130,6 +130,9 @@ def told(state):
     ),
     both_of_a_pair=(vary(TAKEN_OVER, b=successor(1), stored={"declared_off": ("b",)}), True),
     however_briefly=(vary(TAKEN_OVER, stored={"declared_off": ("b",), "promise_ms": 7000}), True),
+    standby_of_both=(vary(FOLLOWER, c={"record": {"epoch": LEFT_OUT_STEP, "node": "c"}}), False),
+    votes_are_restored=(vary(LEADER, stored={"declared_off": ("b",)}), False),
+    was_declared_itself=(vary(LEFT_OUT, declared_in=RECORD.epoch), True),
 )
 def test_a_primary_that_may_have_served_beside_its_successor_is_held(state, is_held):
     assert told(state).is_held == is_held
@@ -252,6 +255,12 @@ def test_the_operator_is_told_to_finish_the_restore_if(server):
 def test_a_rejoin_is_suggested_only_while_a_primary_runs():
     assert HELD.hold.problem(HELD.view).remedy.endswith("`quorumdog rejoin` there")
     assert HELD.hold.problem(vary(HELD, a=None).view).remedy.endswith("on another node")
+
+
+def test_a_split_brain_is_resolved_by_a_rejoin_only_while_the_other_primary_runs():
+    state = vary(HELD, hold={"provenance": {"is_split": True}})
+    assert "to discard them, run `quorumdog rejoin`" in state.hold.problem(state.view).remedy
+    assert state.hold.problem(vary(state, a=None).view).remedy.endswith("on another node")
 
 
 @cases("state", ordinary_data=FOLLOWER, declared=DECLARED, discarded=DISCARDED)

@@ -1,12 +1,16 @@
 """A standby notices a lowered `synchronous_commit` that the primary's keeper has missed."""
 
 from tests.unit.watchdog.resources.postgresql.rules.machine.situations import (
+    NEXT,
     POSITION,
     RECORD,
     STANDBY,
+    TIMELINE,
     answered,
     cases,
+    detached,
     elected,
+    promoting,
     successor,
     vary,
 )
@@ -18,6 +22,7 @@ from watchdog.resources.postgresql.rules.machine import (
     events,
     phases,
     role_defaults,
+    schedule,
     selection,
     storage,
 )
@@ -49,6 +54,7 @@ LOCAL = STANDBY._replace(policy=CommitPolicy(waits=False))
     fixed_delay_and_accepted_loss=({**ALL_DELAYED, "may_lose": RECORD}, "b"),
     fixed_delay_and_silent_keeper=({**ALL_DELAYED, "is_reached_outdated": True}, None),
     own_setting_of_the_standby=({"server": LOCAL, "is_reached_outdated": True}, "b"),
+    fixed_delay_without_a_backlog=({**ALL_DELAYED, "backlog": 0}, "b"),
 )
 def test_an_unreported_lower_default_makes_the_failover_wait(changes, node):
     state = elected(**LIMITED, server=LOWERED, polls={"are_defaults_current": True})
@@ -70,6 +76,9 @@ def test_an_unreported_lower_default_makes_the_failover_wait(changes, node):
     primary_is_back=({"a": answered("a")}, [], False),
     primary_has_not_answered_yet=({"a": {}}, [], True),
     was_the_primary_itself=({"record": RECORD._replace(node="b"), "c": None}, [], False),
+    primary_still_runs=({"a": answered("a", 0)}, [], True),
+    was_promoted_before=({"fork": TIMELINE}, [], False),
+    no_record_is_in_reach=({"record": None, "c": None}, [], False),
 )
 def test_a_promotion_first_sees_what_the_backlog_changes(changes, polls, is_checked):
     state = polled(elected(**LIMITED, server=BEHIND, **changes), BEHIND, *polls)
@@ -85,6 +94,23 @@ def test_the_standby_says_in_full_what_an_operator_would_accept():
 
 def test_a_switchover_needs_no_check():
     assert not role_defaults.need_check(successor(**LIMITED, server=LOWERED))
+
+
+def test_an_earlier_failover_does_not_make_a_switchover_need_the_check():
+    state = successor(**LIMITED, server=LOWERED, receiver=detached(NEXT - 1))
+    assert not role_defaults.need_check(state)
+
+
+@cases("changes", nothing_is_lowered={}, any_loss_is_allowed={"server": LOWERED, "lag_max": None})
+def test_the_chosen_standby_may_lead_if(changes):
+    assert eligibility.blocker(vary(elected(**LIMITED), **changes)) is None
+
+
+@cases(
+    ("phase", "is_urgent"), chosen=(phases.Chosen, True), checked_later=(phases.Promoting, False)
+)
+def test_polls_are_frequent_only_while_the_promotion_waits_for_them(phase, is_urgent):
+    assert schedule.is_poll_urgent(promoting(phase, **LIMITED, server=LOWERED)) == is_urgent
 
 
 @cases(
