@@ -23,6 +23,7 @@ from tests.unit.watchdog.resources.postgresql.rules.machine.situations import (
     standby,
     vary,
 )
+from tests.unit.watchdog.resources.postgresql.rules.machine.test_pair_primary import AHEAD
 from watchdog.resources.postgresql.rules.actions import (
     AwaitLease,
     Detach,
@@ -50,6 +51,7 @@ from watchdog.resources.postgresql.rules.machine.phases import (
 from watchdog.resources.postgresql.rules.machine.state import RunningAction
 from watchdog.resources.postgresql.rules.payload import NO_RECORD, WalPosition
 from watchdog.resources.postgresql.rules.server import KeeperRecord, ReplayState, SetupState
+from watchdog.resources.postgresql.rules.synchronous import CommitPolicy
 
 ASKS = {"wal_position": WalPosition(TIMELINE, POSITION)}
 
@@ -139,6 +141,15 @@ def test_no_timer_for_a_rejoin_starts_while_none_could_begin(changes):
     not_after_a_crash=(leader(server=CRASHED), False),
     not_after_replay=(elected(), False),
     not_for_ordinary_replay=(standby(**REPLAYING), False),
+    check_of_the_role_defaults=(
+        promoting(Chosen, policy=CommitPolicy("b"), lag_max=0, apply_delay="1h"),
+        True,
+    ),
 )
 def test_polls_are_frequent_only_while_someone_waits_for_them(state, is_urgent):
     assert schedule.is_poll_urgent(state) is is_urgent
+
+
+def test_no_commit_tests_a_hold_before_the_server_has_a_standby_list():
+    assert AHEAD.pair.needs_hold(AHEAD.view)
+    assert schedule.due_list_test(AHEAD) is None

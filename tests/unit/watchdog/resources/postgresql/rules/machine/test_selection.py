@@ -27,6 +27,7 @@ from tests.unit.watchdog.resources.postgresql.rules.machine.situations import (
     standby,
     successor,
 )
+from tests.unit.watchdog.resources.postgresql.rules.machine.test_disks import KEEPER_DOWN
 from watchdog.resources.postgresql.rules.actions import Detach, Fetch, Follow
 from watchdog.resources.postgresql.rules.choice import CandidateChoice, Drawback
 from watchdog.resources.postgresql.rules.machine import selection
@@ -35,10 +36,12 @@ from watchdog.resources.postgresql.rules.machine.phases import Abandoning, Promo
 from watchdog.resources.postgresql.rules.payload import NO_RECORD, DetachedState, PairReport, Token
 from watchdog.resources.postgresql.rules.server import STALLED_MS, ReplayState
 from watchdog.resources.postgresql.rules.synchronous import CommitPolicy
+from watchdog.status.postgresql import Unattended
 
 SYNCHRONOUS = CommitPolicy("ANY 1 (b, c)")
 OWN = RECORD._replace(node="b")
 ALONE = PairReport(is_alone=True)
+NO_KEEPER = {"answered": None, "published": KEEPER_DOWN}
 RESTARTED = {"is_stopped": True, "seen_leading": None}
 """All nodes were stopped on purpose, and this one has started again."""
 
@@ -157,6 +160,11 @@ def test_peers_learn_the_name_under_which_a_standby_confirms_commits(server, nam
     assert selection.profile(standby(server=server)).application_name == name
 
 
+@cases(("record", "can_fetch"), latest=(RECORD, True), outdated=(OLDER, False))
+def test_only_a_node_that_has_stored_the_last_primary_transfers_its_timeline(record, can_fetch):
+    assert selection.profile(standby(record=record)).can_fetch_timeline == can_fetch
+
+
 @cases(
     ("state", "epoch"),
     down=(elected(server=CRASHED), NEXT),
@@ -264,6 +272,18 @@ def test_a_failover_waits_for_a_node_that_may_have_better_data(state, why):
     ),
     pair_with_a_promise=(promised(elected()), "b"),
     peer_of_a_pair_is_back=(pair(elected(a=answered("a", POSITION + 1))), "a"),
+    peer_has_no_keeper=(elected(c=NO_KEEPER), "b"),
+    keeper_died_while_asking=(asked(c=NO_KEEPER | {"asks_in": NEXT}), "b"),
+    primary_has_no_keeper=(elected(a={"unattended": Unattended.STOPPED}), "b"),
+    wal_was_fetched=(elected(has_fetched=True), "b"),
+    own_replay_may_yet_reach_the_flushed_wal=(
+        asked(
+            receiver=detached(is_end_known=False),
+            flushed=POSITION + 1,
+            policy=CommitPolicy("ANY 2 (b, c)"),
+        ),
+        "c",
+    ),
 )
 def test_a_failover_chooses_among_the_answers(state, node):
     assert selection.choice(state).node == node
@@ -299,6 +319,7 @@ def test_a_standby_may_seek_election(state):
     no_promise=(pair(orphan()), "may have accepted writes"),
     lags_too_far=(promised(orphan(), lag_max=0, position=POSITION - 9), "b lacks 9 bytes"),
     lag_is_unmeasured=(promised(orphan(), lag_max=0, is_reached_outdated=True), "any amount"),
+    peer_lacks_its_start_lock=(promised(orphan(), unlock_notice=NOW), "could be started"),
 )
 def test_a_standby_that_could_not_be_promoted_does_not_fence_its_peer(state, why):
     assert why in selection.blocker_without_peer(state, RECORD).text
@@ -313,6 +334,23 @@ DRAINED_AHEAD = answered("c", POSITION + 1, profile={"drawbacks": Drawback.INELI
     rereading_a_torn_record=(elected(c=DRAINED_AHEAD, **REREADING), Fetch("c", POSITION + 1)),
     not_before_replay_ends=(elected(c=DRAINED_AHEAD, **REPLAYING), None),
     not_from_itself=(asked(eligible=False, c=answered("c", POSITION - 1)), None),
+    stalled_disk=(elected(c=DRAINED_AHEAD._replace(is_stalled=True)), Fetch("c", POSITION + 1)),
+    keeper_died_after_its_answer=(
+        elected(c=answered("c", POSITION + 1)._replace(published=KEEPER_DOWN)),
+        Fetch("c", POSITION + 1),
+    ),
+    beside_a_node_of_version_0_2=(
+        elected(c=DRAINED_AHEAD, a=answered("a", timeline=1, profile=None)),
+        Fetch("c", POSITION + 1),
+    ),
+    last_primary_ran_alone=(
+        elected(
+            a=answered("a", POSITION + 1, profile={"drawbacks": Drawback.INELIGIBLE}),
+            c=None,
+            fallback_no=1,
+        ),
+        Fetch("a", POSITION + 1),
+    ),
 )
 def test_wal_is_fetched_from_a_standby_that_cannot_lead(state, action):
     assert selection.due_fetch(state) == action
@@ -404,3 +442,8 @@ def test_the_wal_of_a_stuck_standby_still_counts_as_lag(waits, lag_max, node, lo
     )
     chosen = selection.choice(state)
     assert (chosen.node, chosen.lost) == (node, lost)
+
+
+@cases(("peer", "is_possible"), remembers=({}, False), has_lost_its_state=(NO_RECORD, True))
+def test_a_later_primary_is_possible_unless_a_quorum_remembers_the_last_one(peer, is_possible):
+    assert selection.may_have_rival(orphan(c=peer), RECORD) == is_possible

@@ -61,9 +61,15 @@ def test_a_delayed_spare_keeps_its_delay_because_it_could_not_confirm_anyway():
     between_two_reports=([{}] * 11, True),
     beyond_them=([{}] * 13, False),
     new_wal_is_not_confirmed=([{"position": POSITION + 1}] * 3, False),
+    beside_a_slower_one=([{"flushed_by": (("b", POSITION), ("c", 1))}] * 11, True),
+    only_another_has_all_wal=([{"flushed_by": (("b", 1), ("c", POSITION))}] * 3, False),
 )
 def test_no_delay_is_given_up_while_a_standby_may_be_replaying_a_long_transaction(polls, counts):
     assert bool(confirming(polls, c={"profile": CandidateProfile(Drawback.DELAYED)})) == counts
+
+
+def test_a_stall_is_noticed_early_if_no_standby_has_a_delay_to_lose():
+    assert not confirming([{}] * 3, c={"profile": CandidateProfile()})
 
 
 @cases(
@@ -82,3 +88,18 @@ def test_a_stalled_standby_is_disconnected_for_a_working_spare(changes, seconds,
     )._replace(**changes)
     state = polled(leader(paused=paused), poll, poll, every_ms=1000 * seconds)
     assert schedule.next_action(state) == (TerminateSender("b") if is_due else None)
+
+
+@cases(
+    ("before", "after", "action"),
+    one_spare_is_ahead=((5, 1, 8), (5, 2, 9), TerminateSender("b")),
+    the_best_spare_is_only_level=((5, 1, 4), (5, 2, 5), None),
+    only_a_spare_stalls=((4, 1, 8), (5, 1, 9), None),
+)
+def test_a_standby_is_disconnected_only_if_that_releases_commits(before, after, action):
+    """The positions are those of b, and of its spares c and d."""
+    waiting = PRIMARY._replace(spare_senders=("c", "d"), is_commit_waiting=True)
+    polls = (
+        waiting._replace(flushed_by=tuple(zip("bcd", x, strict=True))) for x in (before, after)
+    )
+    assert schedule.next_action(polled(leader(), *polls, every_ms=8000)) == action

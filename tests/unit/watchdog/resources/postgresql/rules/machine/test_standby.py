@@ -9,6 +9,7 @@ from tests.unit.watchdog.resources.postgresql.rules.machine.situations import (
     POSITION,
     PRIMARY,
     RECORD,
+    SHUT_DOWN,
     TIMELINE,
     cases,
     detached,
@@ -68,6 +69,16 @@ def test_a_standby_reports_anew_after_any_attempt_to_fetch_wal(event):
 )
 def test_an_outcome_is_remembered_for_the_failover(event, field, value):
     assert getattr(after(orphan(receiver=None), event), field) == value
+
+
+@cases(
+    ("record", "failed_ms"),
+    its_own_primary=(RECORD._replace(node="b"), NOW),
+    another_primary=(RECORD, None),
+    no_primary=(None, None),
+)
+def test_a_failed_escalation_counts_only_against_the_server_that_was_promoted(record, failed_ms):
+    assert after(orphan(has_escalation_failed=True, record=record)).failed_ms == failed_ms
 
 
 def test_a_delayed_request_does_not_revive_an_earlier_failover():
@@ -166,6 +177,7 @@ def test_a_standby_does_not_claim_to_have_all_wal(state):
     started_without_a_primary=(CatchUp(), orphan(reached=POSITION), True),
     went_back_between_polls=(CatchUp(POSITION + 1, 1), orphan(), True),
     crashed=(CatchUp(1, 1), standby(server=CRASHED), True),
+    shut_down=(CatchUp(1, 1), standby(server=SHUT_DOWN), True),
 )
 def test_a_restarted_standby_may_be_stale_until_it_has_caught_up(before, state, may_be_stale):
     assert before.after(state.view).may_be_stale == may_be_stale

@@ -7,6 +7,7 @@ from tests.unit.watchdog.resources.postgresql.rules.machine.situations import (
     NEXT,
     OLDER,
     RECORD,
+    SILENT,
     TIMELINE,
     cases,
     leader,
@@ -81,3 +82,14 @@ def test_a_restarted_keeper_resumes_its_watch_over_the_server(is_automatic, prom
     stored = KeeperRecord(RECORD, promoted_in=promoted_in, provenance=HELD.provenance)
     state = initial_state(KeeperConfig("b", is_automatic=is_automatic), stored)
     assert (state.pending_promotion, state.is_held) == (pending, is_automatic)
+
+
+@cases(
+    ("changes", "may_commit"),
+    given_up=({}, False),
+    spared_by_a_pause=({"paused": True}, True),
+    new_keeper=({"polls": {"has_concluded": False}}, True),
+    pause_without_the_lease=({"paused": True, "epoch": 0, "coordinator": None}, False),
+)
+def test_a_silent_primary_may_commit_for_as_long_as_it_is_kept(changes, may_commit):
+    assert leader(server=SILENT, **changes).may_commit == may_commit

@@ -37,6 +37,7 @@ from watchdog.resources.postgresql.rules.server import (
     PrimaryRecord,
     ServerRole,
     ServerState,
+    WalExtent,
 )
 
 REFUSING = ServerState(ServerRole.REFUSING, "too many clients")
@@ -85,12 +86,22 @@ def test_a_failed_primary_is_given_up(polls):
     assert polled(RESTARTED, *polls, REFUSING, every_ms=HUNG_MS).polls.has_concluded
 
 
+def test_a_primary_that_has_lost_its_wal_is_given_up_at_once():
+    assert not polled(leader(), SILENT._replace(is_wal_lost=True)).view.is_primary
+
+
 def test_the_latest_reason_is_shown_for_a_server_without_a_role():
     assert polled(standby(), CRASHED, REFUSING).view.server == REFUSING
 
 
 def test_the_position_of_a_primary_that_cannot_be_measured_becomes_outdated():
     assert polled(leader(), REFUSING, REFUSING, every_ms=HUNG_MS).view.is_reached_outdated
+
+
+@cases(("for_ms", "is_outdated"), briefly=(HUNG_MS - 1, False), for_long=(HUNG_MS, True))
+def test_the_wal_files_stand_in_for_a_refused_login_only_for_a_while(for_ms, is_outdated):
+    poll = REFUSING._replace(written=WalExtent(PRIMARY.system, PRIMARY.timeline, PRIMARY.position))
+    assert polled(leader(), poll, poll, every_ms=for_ms).view.is_reached_outdated == is_outdated
 
 
 @cases(

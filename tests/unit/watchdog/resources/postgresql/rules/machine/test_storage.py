@@ -18,10 +18,11 @@ from watchdog.resources.postgresql.rules.machine import phases
 from watchdog.resources.postgresql.rules.machine.restore import Declared
 from watchdog.resources.postgresql.rules.machine.storage import (
     FORK_POLLS,
+    is_routine,
     record_to_save,
     wanted_record,
 )
-from watchdog.resources.postgresql.rules.payload import KeeperPayload, WalPosition
+from watchdog.resources.postgresql.rules.payload import FallbackReport, KeeperPayload, WalPosition
 from watchdog.resources.postgresql.rules.server import KeeperRecord, PrimaryRecord
 from watchdog.resources.postgresql.rules.synchronous import CommitPolicy
 
@@ -42,6 +43,16 @@ def test_the_file_is_written_after_a_change_or_a_write_that_may_have_failed():
     assert record_to_save(ASKED) == wanted
     assert record_to_save(vary(ASKED, stored=wanted)) is None
     assert record_to_save(vary(ASKED, stored=wanted, writing=KeeperRecord())) == wanted
+
+
+@cases(
+    ("changes", "is_logged"),
+    measurements=({"flushed": POSITION, "lag_mark": POSITION}, False),
+    a_new_primary=({"flushed": POSITION, "record": LATER}, True),
+)
+def test_a_write_is_logged_unless_only_measurements_have_changed(changes, is_logged):
+    stored = KeeperRecord(RECORD)
+    assert is_routine(stored, stored._replace(**changes)) != is_logged
 
 
 # --- the primary record
@@ -129,6 +140,7 @@ WAS_STOPPED = standby(is_stopped=True, a={"answered": None})
     its_keeper_has_exited=(vary(WAS_STOPPED, a=""), True),
     running_again=(vary(WAS_STOPPED, a=answered("a", 0, RECORD.epoch)), False),
     its_successor_has_crashed=(vary(ASKED, is_stopped=True, c={"answered": None}), False),
+    it_may_still_lack_its_start_lock=(leader(is_stopped=True, unlock_notice=1), True),
 )
 def test_a_planned_stop_is_remembered_until_a_primary_runs_again(state, is_stopped):
     assert wanted_record(state).is_stopped == is_stopped
@@ -163,10 +175,18 @@ ALONE = leader(server={"policy": OLD}, may_fall_back=True, pair={"wants_alone": 
     with_its_standby=(vary(ALONE, pair={"wants_alone": False}), False, True),
     no_fallback=(vary(ALONE, may_fall_back=False), True, True),
     failover_off=(vary(ALONE, is_automatic=False), False, True),
+    no_list_to_fall_back_from=(vary(ALONE, server={"policy": CommitPolicy()}), True, True),
 )
 def test_commits_do_not_count_as_synchronous_during_a_fallback(state, is_alone, waits):
     wanted = wanted_record(state)
     assert (wanted.is_alone, wanted.policy.waits) == (is_alone, waits)
+
+
+@cases("is_automatic", failover_on=True, failover_off=False)
+def test_a_primary_with_failover_off_does_not_prepare_for_a_fallback(is_automatic):
+    obeys = {"fallback": FallbackReport(0, obeys=True)}
+    state = leader(members=("a", "b"), b=obeys, c=None, is_automatic=is_automatic)
+    assert wanted_record(state).is_fallback_obeyed == is_automatic
 
 
 @cases(
@@ -186,6 +206,7 @@ FORKED = standby(fork=3, timeline=3, is_streaming=False)
 UNPROMOTED = vary(FORKED, timeline=2)
 RIVAL = standby(server=PRIMARY, timeline=3, polls={"rival_polls": FORK_POLLS})
 REPLACED = vary(RETURNED, is_alone=True)
+REPLACED_BY_A_QUORUM = vary(DEPOSED, is_alone=True, coordinator="c", c={"record": LATER})
 
 
 @cases(
@@ -198,6 +219,8 @@ REPLACED = vary(RETURNED, is_alone=True)
     stopped=(vary(FORKED, server=CRASHED), 3),
     a_second_primary=(RIVAL, 3),
     written_alone_in_a_pair=(REPLACED, 2),
+    in_a_pair_that_once_had_a_witness=(vary(REPLACED, fallback_no=1), 2),
+    in_a_pair_that_has_grown_since=(REPLACED_BY_A_QUORUM, 2),
 )
 def test_a_timeline_that_may_lack_commits_is_marked(state, fork):
     assert wanted_record(state).fork == fork
@@ -215,6 +238,7 @@ def test_a_timeline_that_may_lack_commits_is_marked(state, fork):
     pair_the_peer_has_seen_its_timeline=RETURNED,
     pair_not_replaced=vary(REPLACED, c=KeeperPayload(RECORD)),
     pair_nobody_can_reuse_timeline_1=vary(REPLACED, record={"timeline": 1}),
+    a_witness_has_stored_its_timeline=vary(REPLACED_BY_A_QUORUM, fallback_no=1),
 )
 def test_an_intact_server_is_not_marked_for_a_rewind(state):
     wanted = wanted_record(state)

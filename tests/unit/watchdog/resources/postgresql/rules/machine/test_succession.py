@@ -1,6 +1,8 @@
 """What a standby answers to a coordinator whose keeper is silent."""
 
 from tests.unit.watchdog.resources.postgresql.rules.machine.situations import (
+    HELD,
+    NEXT,
     NOW,
     RECORD,
     cases,
@@ -15,6 +17,8 @@ from tests.unit.watchdog.resources.postgresql.rules.machine.test_disks import (
 )
 from watchdog.resources.postgresql.rules.machine import commands, events, succession
 from watchdog.resources.postgresql.rules.machine.step import step
+from watchdog.resources.postgresql.rules.payload import PairReport
+from watchdog.resources.postgresql.rules.server import ServerRole
 from watchdog.resources.postgresql.rules.synchronous import CommitPolicy
 from watchdog.status.postgresql import Unattended
 
@@ -28,6 +32,8 @@ READY = standby(
 )
 DISCONNECTED = {"server": {"is_streaming": False}}
 ASYNCHRONOUS = {"a": {"policy": CommitPolicy()}}
+ANY_LOSS = ASYNCHRONOUS | {"policy": CommitPolicy(), "lag_max": None}
+TWO_SERVERS = ANY_LOSS | {"members": ("a", "b"), "c": None}
 
 
 @cases(
@@ -47,6 +53,13 @@ ASYNCHRONOUS = {"a": {"policy": CommitPolicy()}}
     missing_standby=({"c": None}, False),
     hung_standby=({"c": {"is_unanswered": True}}, False),
     standby_without_a_keeper=({"c": {"published": KEEPER_DOWN}}, False),
+    standby_without_a_working_disk=(ANY_LOSS | {"c": {"disk": None}}, False),
+    quorum_with_a_witness=(TWO_SERVERS | {"w": {}}, True),
+    no_quorum_without_the_silent_keeper=(TWO_SERVERS, False),
+    claim_is_not_stored_here=({"a": {"record": {"epoch": NEXT}}}, False),
+    latest_poll_has_failed=({"poll": {"role": ServerRole.STARTING}}, False),
+    restored_data=({"hold": HELD}, False),
+    primary_ran_alone=({"a": {"pair": PairReport(is_alone=True)}}, False),
 )
 def test_a_standby_offers_only_a_failover_that_would_succeed(changes, is_offered):
     assert succession.replaced_epoch(vary(READY, **changes)) == RECORD.epoch * is_offered
@@ -57,6 +70,7 @@ def test_a_standby_offers_only_a_failover_that_would_succeed(changes, is_offered
     with_the_failure=(1, 8, True),
     long_before=(1, 13, False),
     before_this_keeper_started=(0, 1, False),
+    at_the_limit=(1, 12, True),
 )
 def test_a_standby_that_was_disconnected_earlier_makes_no_offer(streams_s, works_s, is_offered):
     state = vary(READY, polls=standby().polls)

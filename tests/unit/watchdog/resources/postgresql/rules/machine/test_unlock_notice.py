@@ -12,11 +12,12 @@ from tests.unit.watchdog.resources.postgresql.rules.machine.situations import (
     elected,
     leader,
     pair,
+    standby,
     successor,
     vary,
 )
 from watchdog.resources.postgresql.rules.machine import selection, unlock_notice
-from watchdog.resources.postgresql.rules.machine.events import Polled
+from watchdog.resources.postgresql.rules.machine.events import Polled, UnlockWanted
 from watchdog.resources.postgresql.rules.machine.state import initial_state
 from watchdog.resources.postgresql.rules.server import DataOrigin
 
@@ -35,6 +36,7 @@ STOPPING = leader(is_stopped=True, b={"unlock_notice": 0}, c=None)
     pair=(pair(STOPPING, b=ECHO), True),
     pair_with_a_promise=(pair(STOPPING, b=None, need=1, is_alone=True, promise_ms=9), False),
     released_pair=(pair(STOPPING, b=None, is_alone=True), True),
+    pair_whose_standby_could_take_over=(pair(STOPPING, b=None, need=1), False),
 )
 def test_the_lock_is_lifted_only_once_every_failover_would_know(state, is_lifted):
     assert unlock_notice.is_echoed(NOW, state.view) == is_lifted
@@ -88,3 +90,33 @@ def test_a_standby_forgets_a_withdrawn_notice_so_that_its_pause_can_end():
 def test_a_primary_without_a_lease_keeps_the_notice_although_it_is_locked(state):
     view = state.view
     assert unlock_notice.after(7, Polled(view.server, view.now_ms), view) == 7
+
+
+@cases("notice", none=None, assumed=unlock_notice.ASSUMED)
+def test_the_lock_stays_until_this_process_has_published_a_notice(notice):
+    assert not unlock_notice.is_echoed(notice, vary(STOPPING, b={"unlock_notice": None}).view)
+
+
+@cases(
+    ("before", "notice"),
+    first_request=(None, NOW),
+    after_a_restart=(unlock_notice.ASSUMED, NOW),
+    repeated_request=(7, 7),
+)
+def test_a_request_to_unlock_publishes_one_notice_for_the_peers_to_echo(before, notice):
+    assert unlock_notice.after(before, UnlockWanted(NOW), STOPPING.view) == notice
+
+
+def test_a_standby_echoes_the_notice_of_the_primary():
+    assert unlock_notice.after(None, Polled(STANDBY, NOW), standby(a=ECHO).view) == NOW
+
+
+@cases("server", standby=STANDBY, marked_as_a_standby=CRASHED)
+def test_a_former_primary_needs_no_lease_to_withdraw_its_notice(server):
+    view = leader(epoch=0, coordinator=None).view
+    assert unlock_notice.after(7, Polled(server, NOW), view) is None
+
+
+def test_no_notice_outlasts_a_poll_with_failover_off():
+    view = leader(is_automatic=False).view
+    assert unlock_notice.after(unlock_notice.ASSUMED, Polled(PRIMARY, NOW), view) is None

@@ -11,6 +11,7 @@ from tests.unit.watchdog.resources.postgresql.rules.machine.situations import (
 )
 from watchdog.observation import Unknown
 from watchdog.resources.postgresql.rules import payload
+from watchdog.resources.postgresql.rules.choice import CandidateProfile, Drawback
 from watchdog.resources.postgresql.rules.payload import (
     NO_RECORD,
     KeeperPayload,
@@ -89,6 +90,11 @@ def test_the_progress_of_a_standby_of_another_primary_does_not_count():
     assert vary(state, b={"record": LATER}).view.peer_report is None
 
 
+def test_an_added_server_does_not_hide_the_progress_of_the_standby():
+    state = leader(b={"pair": PairReport(streamed=100)}, c={"pair": PairReport()})
+    assert state.view.peer_report.streamed == 100
+
+
 def test_the_primarys_commit_settings_overrule_the_local_ones():
     state = standby(server={"policy": CommitPolicy("a")})
     assert state.view.policy.names == "a"
@@ -115,6 +121,16 @@ LISTED = leader(
 )
 def test_a_standby_list_counts_as_stored_only_if_a_failover_would_find_it(state, known):
     assert state.view.known_lists == known
+
+
+@cases(
+    ("profile", "delayed"),
+    no_delay=(CandidateProfile(application_name="c"), set()),
+    application_name=(CandidateProfile(Drawback.DELAYED, "Late"), {"late"}),
+    its_server_is_down=(CandidateProfile(Drawback.DELAYED), {"c"}),
+)
+def test_a_delayed_standby_is_known_by_the_name_that_a_list_would_use(profile, delayed):
+    assert vary(LISTED, c={"profile": profile}).view.known_lists.delayed == delayed
 
 
 @cases(
