@@ -218,10 +218,9 @@ class PairPrimary(NamedTuple):
 
     def _has_caught_up(self, view: KeeperInputs) -> bool:
         has_all_commits = self.standby.has_barrier and self._is_configured_list_in_effect(view)
-        count = len(view.other_servers)
-        if count > 1 and view.stored.fallback_no:  # a server was added, and all are outdated
-            ends = [report.streamed for report in view.pair_reports]
-            has_all_commits &= sum(end >= self.standby.first_barrier for end in ends) >= count
+        if view.stored.fallback_no:  # all servers are outdated, even one that was added since
+            count = sum(x.streamed >= self.standby.first_barrier for x in view.pair_reports)
+            has_all_commits &= count >= len(view.other_servers)
         return has_all_commits and self.standby.keeps_up(view)
 
     def _is_expired(self, view: KeeperInputs) -> bool:

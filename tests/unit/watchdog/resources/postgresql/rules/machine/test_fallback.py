@@ -185,6 +185,10 @@ def test_a_primary_that_has_lost_count_continues_from_the_number_of_its_peers():
     only_standby=({}, OUTDATED + 1),
     list_is_still_empty=({"names_override": ""}, OUTDATED),
     added_server_lags=({"members": THREE, "c": {"pair": PairReport(streamed=1)}}, OUTDATED),
+    only_the_server_that_lags_is_left=(
+        {"members": ("a", "c"), "b": None, "c": {"pair": PairReport(streamed=1)}},
+        OUTDATED,
+    ),
     all_servers=({"members": THREE, "c": {"pair": PairReport(streamed=POSITION)}}, OUTDATED + 1),
 )
 def test_a_fallback_ends_when_every_standby_has_caught_up(changes, number):
