@@ -58,3 +58,12 @@ def test_drbd_may_neither_have_two_primaries_nor_discard_data(line, is_safe):
 def test_the_agent_does_not_take_a_lost_primary_for_a_running_one():
     found = notify_attributes(plan(), CloneEvent("post", "demote", "a"), "ab", {"b": "running"})
     assert found["notify_master_uname"] == found["notify_stop_uname"] == "a"
+
+
+def test_a_service_other_than_drbd_does_not_exclude_a_second_writer():
+    assert not drbd.excludes_second_writer(ServiceState(service("db", where="promoted")))
+
+
+def test_the_disk_is_blamed_only_for_a_score_that_has_no_other_meaning():
+    assert "not UpToDate" in drbd.why_behind(plan(), 10)
+    assert "disconnected" in drbd.why_behind(plan(adjust_master_score="0 10 10 10000"), 10)

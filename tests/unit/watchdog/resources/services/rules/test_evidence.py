@@ -329,6 +329,7 @@ def test_a_detached_replica_replaces_a_silent_primary_only_if_that_was_frozen(is
         pytest.param((16_000, 17_000, 18_000, 22_000), 22_000, id="one script"),
         pytest.param((16_000, 17_000, 23_000, 24_000), 17_000, id="a second script"),
         pytest.param((18_000, 19_000), 11_000, id="it began long after the last position"),
+        pytest.param((17_000,), 17_000, id="it began two readings after the last position"),
     ],
 )
 def test_the_last_position_of_redis_stays_current_during_one_script(replies, reached_ms):
@@ -338,3 +339,19 @@ def test_the_last_position_of_redis_stays_current_during_one_script(replies, rea
         busy = ServerReading(sampled_ms=now, script_ms=now - 5_000)
         receipts = receipts.after(primary._replace(reading=busy, wrote_ms=now), {"b": at(9)}, now)
     assert receipts.reached_ms == {"b": reached_ms}
+
+
+@pytest.mark.parametrize(("now", "reached_ms"), [(18_000, 18_000), (18_001, 11_000)])
+def test_a_script_counts_as_running_for_two_readings_after_the_last_reply(now, reached_ms):
+    primary = ServiceState(service("db"), reading=ServerReading(at(9), 10_000))
+    receipts = ReceiptTimes().after(primary, {"b": at(9)}, 11_000)
+    busy = primary._replace(reading=ServerReading(sampled_ms=16_000, script_ms=11_000))
+    assert receipts.after(busy, {"b": at(9)}, now).reached_ms == {"b": reached_ms}
+
+
+@pytest.mark.parametrize(("is_redis", "generation"), [(False, 0), (True, 7)])
+def test_a_diverged_replica_can_catch_up_only_if_it_is_redis(is_redis, generation):
+    """Redis replaces its data with a full copy. MariaDB keeps its errant transactions."""
+    progress, mark = ReplicaProgress(is_redis), Mark(7, at(9), 10_000)
+    progress = progress.after(at(8, is_diverged=True), mark, is_syncing=True)
+    assert progress.reached(at(9), DataRank()) == generation

@@ -185,3 +185,40 @@ def test_a_server_that_has_been_demoted_gets_no_command():
     demoted = known._replace(service=known.service._replace(phase=phases.Running("")))
     assert fallback.command(Fallback(Excluding()), known, is_binding=True) is not None
     assert fallback.command(Fallback(Excluding()), demoted, is_binding=True) is None
+
+
+def with_peers(known, *peers):
+    return known._replace(election=known.election._replace(peers=peers))
+
+
+def test_the_replica_gets_its_time_from_the_first_commit_that_waits():
+    state = Fallback(Synchronous())
+    for now, phase in ((9_000, Synchronous()), (13_999, Synchronous()), (14_000, Excluding())):
+        state = fallback.after_reading(state, WAITING, facts(now))
+        assert state.phase == phase
+
+
+def test_a_replica_whose_runner_sends_nothing_is_excluded_like_an_unreachable_one():
+    known = with_peers(facts(1_000), RunnerPeer("b", None))
+    assert after(Synchronous(), WAITING, known) == Excluding()
+
+
+def test_a_replica_that_reports_no_position_stays_outdated():
+    sent = ServicesPayload({"db": ServiceRow("running")}, fallbacks={"db": False})
+    assert after(Confirming(MARK), ON, with_peers(facts(), RunnerPeer("b", sent))) == Confirming(
+        MARK
+    )
+
+
+def test_only_a_primary_that_is_found_already_promoted_is_in_an_unknown_phase():
+    known = facts()
+    promoting = known._replace(service=known.service._replace(phase=phases.Promoting()))
+    state = fallback.observed(Fallback(), promoting)
+    assert state.phase == Inactive()
+    assert fallback.observed(fallback.prepared(state), known).phase == Synchronous()
+
+
+@pytest.mark.parametrize("witnesses", [(), (RunnerPeer("c", None, is_witness=True),)])
+def test_an_absent_or_silent_witness_is_not_taken_for_an_older_one(witnesses):
+    election = with_peers(facts(), *witnesses).election
+    assert fallback.is_obeyed(Fallback(obeying=frozenset("b")), election)
