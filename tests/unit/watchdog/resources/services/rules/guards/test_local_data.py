@@ -1,5 +1,7 @@
 """Each condition under which the local data gains or loses its rank, one at a time."""
 
+from dataclasses import replace
+
 import pytest
 
 from tests.unit.watchdog.resources.services.rules.guards.support import (
@@ -45,13 +47,15 @@ from watchdog.resources.services.rules.rank import (
     Replicating,
     Writing,
     forced,
+    is_split,
     promotion_of,
     ranks_after_reboot,
     tracked,
     unverified,
 )
-from watchdog.resources.services.rules.state import AgentVerdict, DataStamp
+from watchdog.resources.services.rules.state import AgentVerdict, DataStamp, PeerDisks
 
+DRBD = replace(MYSQL, target="/drbd")
 FOLLOWING = Replicating(("b", promotion_of(live().rank)), ReplicaProgress(is_redis=False))
 PROMOTED = local(phase=phases.Promoted(), epoch=3)
 UNREADABLE = Unknown("the stamp", "I/O error")
@@ -267,6 +271,7 @@ def test_only_the_clean_stop_of_a_live_instance_saves_its_generation():
     [
         (local(), False, SAVED_AFTER_MS),
         (local(MYSQL), False, LOGGED_AFTER_MS),
+        (local(DRBD), False, LOGGED_AFTER_MS),
         (local(REDIS, sample=at(1)), False, LOGGED_AFTER_MS),
         (local(REDIS, sample=at(1, is_volatile=True)), False, SAVED_AFTER_MS),
         (local(REDIS), False, SAVED_AFTER_MS),
@@ -316,3 +321,83 @@ def test_a_primary_that_writes_again_takes_back_no_time_from_its_replicas():
     receipts = ReceiptTimes().after(quiet, replicas, 2 * NOW)
     receipts = receipts.after(quiet._replace(wrote_ms=3 * NOW), replicas, 3 * NOW)
     assert receipts.reached_ms == {"b": 2 * NOW}
+
+
+def test_a_replica_that_was_changed_by_hand_does_not_regain_its_rank():
+    service = local(MYSQL, sample=at(9), stamp=DataStamp(5, G))
+    tampered = service._replace(reading=service.reading._replace(is_tampered=True))
+    role = FOLLOWING._replace(progress=ReplicaProgress(False, (Mark(G, at(9), NOW),)))
+    voided = restarted(0, is_syncing=True, stamp=7)
+    for own in (live(), live(is_source=True), voided):
+        assert after(own, None, tampered, role).rank == voided.rank
+    being_written = service._replace(stamp=DataStamp(6, G))
+    assert not after(voided, None, being_written, Idle()).rank.generation
+    assert after(live(is_forced=True), None, tampered).rank == live(is_forced=True).rank
+
+
+def test_a_lagging_replica_is_complete_again_once_it_has_reached_a_recent_position():
+    source = primary(G, at(9))._replace(row=ServiceRow("promoted", lagging="a"))
+    role = after(live(), source, local(MYSQL, sample=at(8))).role
+    own, service = live(is_syncing=True), local(MYSQL, sample=at(9))
+    assert not after(own, primary(G, at(10)), service, role).rank.is_syncing
+
+
+@pytest.mark.parametrize(
+    ("plan", "state", "expected"),
+    [(DRBD, "promoted", G + 1), (DRBD, "demoting", G), (PLAIN, "demoting", G + 1)],
+)
+def test_a_replica_is_not_credited_with_a_generation_that_may_have_excluded_it(
+    plan, state, expected
+):
+    source = live(G + 1, state=state, is_source=True)
+    assert after(live(), source, local(plan)).rank.generation == expected
+
+
+@pytest.mark.parametrize(
+    ("own", "phase", "epoch", "expected"),
+    [
+        pytest.param(primary(), phases.Promoted(), 2, G + 1, id="the primary"),
+        pytest.param(primary(), phases.Promoted(), 0, G, id="without a lease"),
+        pytest.param(primary(), phases.Promoting(), 3, G, id="before its next promotion"),
+        pytest.param(live(), phases.Demoting(), 3, G, id="after a cancelled promotion"),
+    ],
+)
+def test_only_a_serving_primary_begins_a_generation_by_excluding_its_replica(
+    own, phase, epoch, expected
+):
+    service = local(DRBD, phase, epoch=epoch, peer_disks=PeerDisks.OUTDATED)
+    assert after(own, None, service, STEADY).rank.generation == expected
+
+
+@pytest.mark.parametrize(("plan", "expected"), [(DRBD, G + 1), (PLAIN, G)])
+def test_only_drbd_can_gain_and_lose_a_replica_between_two_reports(plan, expected):
+    service = PROMOTED._replace(plan=plan, peer_disks=PeerDisks.CURRENT)
+    assert after(primary(), live(is_syncing=True), service, STEADY).rank.generation == expected
+
+
+def test_a_primary_counts_as_having_served_alone_until_its_peer_is_complete():
+    own = primary(was_alone=True)
+    assert after(own, live(is_syncing=True), PROMOTED).rank.was_alone
+    assert not after(own, live(), PROMOTED).rank.was_alone
+
+
+def test_a_primary_is_held_once_the_other_side_of_a_takeover_has_promoted():
+    own = restarted(is_source=True, side=1)
+    assert not after(own, live(), side=2).rank.was_held
+    assert after(own, live(LATER), side=2).rank.was_held
+
+
+def test_a_former_primary_remembers_its_side_until_it_sees_a_successor_there():
+    def is_held_after(successor):
+        own, stopped = restarted(is_source=True, side=1), local(phase=phases.Stopped())
+        own = own._replace(rank=after(own, successor, stopped, side=1).rank)
+        return after(own, successor, stopped, side=2).rank.was_held
+
+    assert is_held_after(live(LATER))
+    assert not is_held_after(primary(LATER))
+
+
+def test_a_held_primary_is_held_again_if_a_repeated_forced_promotion_lapses():
+    data = forced(forced(LocalData(primary().rank), 3, is_held=True), 3, is_held=False)
+    assert not is_split(data, is_pair=False)
+    assert is_split(LocalData(ranks_after_reboot({"db": data.rank})["db"]), is_pair=False)

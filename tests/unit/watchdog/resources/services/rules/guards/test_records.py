@@ -415,3 +415,15 @@ def test_a_primary_that_lost_its_state_file_stores_its_record_again():
 
 def test_only_a_node_with_a_record_has_a_digest():
     assert [bool(recorder.digest([kept(x)])) for x in (NONE, OURS)] == [False, True]
+
+
+def test_an_exclusion_replaces_only_the_newest_record_of_the_local_primary():
+    assert recorder.exclude(kept(), G, election()).wanted == ALONE
+    assert recorder.exclude(kept(RECORD), G, election()).wanted == RECORD
+    assert recorder.exclude(kept(), G, election(peer("c", record=CLAIM))).wanted == OURS
+
+
+def test_a_command_has_no_warning_about_old_witnesses_if_a_quorum_or_every_server_has_it():
+    assert released.witness_warning(election(OLD_WITNESS), "a")
+    assert not released.witness_warning(election(peer("b", live(), None)), "a")
+    assert not released.witness_warning(election(OLD_WITNESS, servers={"a": "::1"}), "a")

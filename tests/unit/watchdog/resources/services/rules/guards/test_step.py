@@ -22,6 +22,12 @@ from tests.unit.watchdog.resources.services.rules.guards.support import (
     primary,
     restarted,
 )
+from tests.unit.watchdog.resources.services.rules.guards.test_takeover_deadline import (
+    DEADLINE_MS,
+    FENCING,
+    PAIR,
+)
+from watchdog.child.resource_api import PeerFence
 from watchdog.resources.services.rules import phases, promotion
 from watchdog.resources.services.rules.blockers import Cause
 from watchdog.resources.services.rules.candidates import SETTLE_MS
@@ -42,6 +48,7 @@ from watchdog.resources.services.rules.recorder import (
 )
 from watchdog.resources.services.rules.state import AgentVerdict
 
+DRBD = replace(MYSQL, name="disk", target="/drbd")
 STOPPED = local(phase=phases.Stopped())
 
 
@@ -294,3 +301,37 @@ def test_a_peer_of_version_0_2_0_is_complete_only_if_it_has_run_beside_a_primary
     for other, is_live in ((primary(), True), (live(), False)):
         state = stepped(first(live(), peer("b", other), old, coordinator="b"), old)
         assert state.choices["db"].instances["c"].rank.is_live == is_live
+
+
+@pytest.mark.parametrize(
+    ("sample", "is_saved"), [(at(1), False), (UNREAD, True)], ids=["it logs", "the mark is stored"]
+)
+def test_a_forced_promotion_of_redis_proceeds_once_a_crash_would_be_noticed(sample, is_saved):
+    view = election(epoch=3)
+    state = first(live(), peer("b", live()), epoch=3, service=local(REDIS, sample=sample))
+    for event in (promotion.Claimed("db", view), promotion.Forced("db", 3)):
+        state = promotion.step(state, event)
+    if is_saved:
+        claim = RecordCopy(state.recorders["db"].wanted)
+        state = promotion.step(state, promotion.Saved({"db": claim}))
+    assert state.awaited_write("db", view, ()) is None
+
+
+@pytest.mark.parametrize(
+    ("plans", "attempt", "after_ms", "expected"),
+    [
+        pytest.param([DRBD], 2, DEADLINE_MS, True, id="a retry with DRBD"),
+        pytest.param([DRBD, PLAIN], 2, DEADLINE_MS, False, id="a retry with another service too"),
+        pytest.param([], 2, DEADLINE_MS, False, id="a retry before a reload adds a service"),
+        pytest.param([PLAIN], 1, DEADLINE_MS + 1, True, id="slow, without DRBD"),
+        pytest.param([DRBD, PLAIN], 1, DEADLINE_MS + 1, False, id="slow, with DRBD"),
+    ],
+)
+def test_a_late_power_off_permits_a_takeover_only_if_it_does_for_every_service(
+    plans, attempt, after_ms, expected
+):
+    services = {x.name: local(x) for x in plans}
+    view = PAIR._replace(peer_fence=PeerFence(attempt, "off"))
+    state = promotion.restored("a", ServicesPayload())._replace(contact=FENCING)
+    state = promotion.step(state, promotion.Observed(services, services, view, NOW + after_ms))
+    assert state.contact.is_current == expected

@@ -13,15 +13,24 @@ from tests.unit.watchdog.resources.services.rules.guards.support import (
     at,
     choice,
     decided,
+    live,
     local,
     primary,
     restarted,
 )
+from tests.unit.watchdog.resources.services.rules.guards.test_local_data import FOLLOWING
 from watchdog.resources.services.rules import phases
 from watchdog.resources.services.rules.choice import Doubt
+from watchdog.resources.services.rules.former_primary import must_stay_stopped
 from watchdog.resources.services.rules.payload import DataRank
 from watchdog.resources.services.rules.promotion import PromotionState
-from watchdog.resources.services.rules.rank import JUST_UNLOGGED, DataFacts, LocalData, tracked
+from watchdog.resources.services.rules.rank import (
+    JUST_UNLOGGED,
+    LOGGED_AFTER_MS,
+    DataFacts,
+    LocalData,
+    tracked,
+)
 from watchdog.resources.services.rules.recorder import Claiming, Following, Recorder
 from watchdog.resources.services.rules.state import DataStamp
 
@@ -80,3 +89,31 @@ def test_a_coordinator_with_older_data_does_not_promise_that_a_snapshot_takes_ov
     text = decided(own).why.text
     assert "b has crashed with `appendonly no`" in text
     assert "has; to accept the data of b," in text
+
+
+def test_a_clean_stop_clears_the_mark_for_the_next_start():
+    course = phases.Promoted(), phases.Stopping("running"), phases.Stopped(), phases.Running()
+    assert mark_after(primary().rank, *(local(REDIS, x, VOLATILE, epoch=2) for x in course)) == 0
+
+
+@pytest.mark.parametrize(
+    ("sample", "passed_ms", "expected"),
+    [
+        (VOLATILE, LOGGED_AFTER_MS - 1, G),
+        (VOLATILE, LOGGED_AFTER_MS, G + 1),
+        (UNREAD, LOGGED_AFTER_MS, G),
+    ],
+    ids=["early", "due", "frozen"],
+)
+def test_the_mark_follows_a_new_generation_once_redis_has_run_with_it(sample, passed_ms, expected):
+    data = LocalData(live(unlogged=G).rank, FOLLOWING, NOW)
+    for generation, now in ((G, NOW), (G + 1, NOW + 1), (G + 1, NOW + 1 + passed_ms)):
+        peers, service = {"b": primary(generation)}, local(REDIS, sample=sample)
+        data = tracked(data, DataFacts("a", service, peers, "b", RECORD, now, False))
+    assert data.rank.unlogged == expected
+
+
+def test_a_crashed_primary_stays_stopped_while_its_snapshot_is_in_doubt():
+    both = restarted(state="stopped", is_source=True, unlogged=G), restarted()
+    assert must_stay_stopped(choice(*both, plan=REDIS, admitted=(), doubt=Doubt.SNAPSHOT))
+    assert not must_stay_stopped(choice(*both, plan=REDIS))
