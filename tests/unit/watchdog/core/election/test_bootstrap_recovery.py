@@ -1,14 +1,19 @@
 """Which replies let a node with lost or outdated state vote again, and in which term."""
 
+from dataclasses import replace
+
 import pytest
 
 from tests.unit.watchdog.core.parts import hear
 from tests.unit.watchdog.core.support import (
+    CLUSTER,
     OTHER_DIGEST,
     READY,
     START,
     TIMING,
+    after,
     fit_parts,
+    hear_all,
     members,
     parts_of,
     ready,
@@ -22,6 +27,8 @@ from watchdog.conditions.alarms import AlarmName
 from watchdog.core.effects import BLOCKED
 from watchdog.core.members.membership import Membership
 from watchdog.core.messages import StateReply, StateRequest
+
+OLD = (("a", 1), ("b", 1), ("d", 1))
 
 
 class Recovering:
@@ -181,3 +188,73 @@ def test_a_silent_member_blocks_the_recovery_during_a_change_of_voters(is_changi
         node.tick(ms)
         node.reply("b", ms, digest=node.parts.roster.digest)
     assert node.votes is not is_changing
+
+
+@pytest.mark.parametrize(
+    ("configured", "is_blank", "votes"),
+    [("abc", False, True), ("abd", False, False), ("ab", True, False)],
+)
+def test_a_silent_voter_blocks_the_recovery_if_the_configured_members_differ(
+    configured, is_blank, votes
+):
+    node = Recovering(file_entries=tuple(member.entry for member in members(configured)))
+    for ms in (20_000, 21_000, 22_000):  # any promise to the silent c has ended
+        node.tick(ms)
+        node.reply("b", ms, amnesiac=is_blank)
+    assert node.votes is votes
+
+
+def test_a_damaged_state_file_is_rewritten_even_if_the_recovery_changes_nothing():
+    parts = parts_of(loaded=record(voted_for=BLOCKED), amnesiac=True)
+    parts.bootstrap.tick(READY)
+    for peer, request in sent(parts.out.drain(), StateRequest):
+        parts.bootstrap.answered(peer, state_reply(request.rid, peer), READY)
+    save_all(parts, READY)
+    assert parts.bootstrap.is_over
+
+
+@pytest.mark.parametrize(("reply_ms", "waits"), [(-2000, True), (0, False)])
+def test_a_longer_promise_prolongs_the_sit_out_of_an_intact_node_but_starts_none(reply_ms, waits):
+    node = Recovering(amnesiac=False, ms=-2000)
+    node.reply("b", reply_ms, max_promise_ms=5000)
+    assert node.parts.voter.is_sitting_out(after(4999)) is waits
+
+
+def test_an_earlier_query_does_not_hide_a_clock_that_is_behind():
+    node = Recovering()
+    hear_all(node.parts, READY)
+    node.tick(200)
+    node.rule.members_changed(ready(5000))
+    node.tick(5000)
+    node.reply("b", 5000, wall_ms=node.rule.unix_ms(ready(2000)))
+    assert AlarmName.WALL_CLOCKS_DIFFER in node.parts.out.alarms
+
+
+def test_accepting_a_member_list_with_a_damaged_state_file_allows_no_second_vote():
+    node = Recovering(old_members=OLD)
+    node.reply("bc")
+    assert (node.votes, node.parts.store.term, node.parts.store.voted_for) == (True, 7, BLOCKED)
+
+
+@pytest.mark.parametrize("is_stored", [True, False])
+def test_a_new_address_is_not_written_before_a_peer_relies_on_it(is_stored):
+    old = Membership(1, 0, 0, tuple(member.entry for member in members()))
+    new = old.replaced_by((*old.entries[:2], old.entries[2]._replace(address="192.0.2.9")))
+    loaded = replace(record(), digest=old.digest(CLUSTER), membership=new if is_stored else old)
+    parts = parts_of(loaded=loaded, given=settings(membership=new, old_members=loaded.members))
+    assert (parts.store.next_save(START) is not None) is is_stored
+
+
+def test_a_peer_that_accepts_a_different_list_no_longer_counts_as_switched():
+    node = Recovering(amnesiac=False, old_members=OLD)
+    node.reply("b", amnesiac=True)
+    node.reply("b", amnesiac=True, digest=OTHER_DIGEST)
+    assert "b" in node.rule.waiting_for()
+    assert AlarmName.MEMBERS_DIFFER in node.parts.out.alarms
+
+
+def test_a_node_stops_waiting_for_the_old_members_once_it_adopts_the_clusters_list():
+    node = Recovering(amnesiac=False, old_members=OLD)
+    assert not node.votes
+    node.rule.members_changed(READY)
+    assert (node.votes, node.rule.waiting_for()) == (True, [])

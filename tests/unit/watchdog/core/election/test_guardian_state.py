@@ -75,6 +75,13 @@ def test_a_failure_to_deescalate_of_an_older_escalation_is_ignored() -> None:
     assert guardian.off_failed == ""
 
 
+def test_a_new_escalation_is_not_blamed_for_an_earlier_failed_teardown() -> None:
+    guardian = clean()
+    guardian.failed_to_go_off(0, "hook")
+    guardian.escalate(2, 9, AT, READY)
+    assert guardian.off_failed == ""
+
+
 def test_a_late_escalated_after_a_failed_teardown_is_ignored() -> None:
     """Its ESCALATED may be late: the tenure has ended, and no node is on without one."""
     guardian = clean()

@@ -18,7 +18,7 @@ from watchdog.child.packets import (
     ReadyChecked,
 )
 from watchdog.child.resource_api import KEEPER, RUNNER
-from watchdog.conditions import cluster
+from watchdog.conditions import alarm_texts, cluster
 from watchdog.conditions.alarms import AlarmName
 from watchdog.core.effects import CommandReply, LogEvent
 from watchdog.core.election.handover import FAILBACK, TransferOffer
@@ -27,7 +27,7 @@ from watchdog.core.events import PreparationReported
 from watchdog.core.messages import (
     Ready,
 )
-from watchdog.status import findings
+from watchdog.status import external, findings
 from watchdog.status.reasons import Reason, ReasonCode, ReasonForm
 from watchdog.timing.instant import SECOND
 
@@ -97,6 +97,14 @@ def test_a_successor_is_prepared_only_with_the_epoch_of_the_next_term_on_disk():
     parts.store.store_next_vote("a")
     save_all(parts, READY)
     assert votes.stored_for == ""
+
+
+def test_a_voter_reports_its_advance_vote_only_once_it_is_on_disk():
+    parts, votes = named(successor="c")
+    votes.follow()
+    assert votes.stored_for == ""
+    save_all(parts, READY)
+    assert votes.stored_for == "c"
 
 
 @pytest.mark.parametrize(
@@ -187,6 +195,86 @@ def test_the_refusal_of_a_second_successor_is_reported_but_does_not_extend_the_p
     for successor in "bc":
         assert not stop.begin(59_999, UNHEALTHY, successor)
     assert stop.begin(60_000, UNHEALTHY, "c")
+
+
+@pytest.mark.parametrize(
+    ("refused", "reason", "successor"),
+    [("b", UNHEALTHY, None), ("b", FAILBACK, "c"), (None, UNHEALTHY, "c")],
+    ids=["any successor", "failback", "none was refused"],
+)
+def test_only_a_failover_to_an_alternative_successor_skips_the_pause(refused, reason, successor):
+    stop = Stopping()
+    stop.begin(0, UNHEALTHY, refused)
+    stop.finish(failure="busy")
+    assert not stop.begin(1000, reason, successor)
+
+
+@pytest.mark.parametrize(
+    ("reason", "failed_ms"), [(SWITCHOVER, 2000), (UNHEALTHY, 61_000)], ids=["asked", "late"]
+)
+def test_a_failed_switchover_or_a_late_refusal_begins_a_new_pause(reason, failed_ms):
+    stop = Stopping()
+    stop.begin(0, UNHEALTHY, "b")
+    stop.finish(failure="b lags")
+    stop.begin(2000, reason, "c", is_asked=reason is SWITCHOVER)
+    stop.finish(failed_ms, failure="c lags")
+    assert stop.rule.is_backing_off(UNHEALTHY, ready(failed_ms + 119_999))
+    assert not stop.rule.was_refused("b", ready(failed_ms))
+
+
+def test_a_failed_retry_by_an_operator_extends_the_pause():
+    stop = Stopping()
+    for ms in (0, 1000):
+        stop.begin(ms, SWITCHOVER, is_asked=True)
+        stop.finish(ms, failure="busy")
+    assert not stop.begin(120_999)
+    assert stop.begin(121_000)
+
+
+def test_a_refused_successor_regains_its_rank_when_the_pause_ends():
+    stop = Stopping()
+    stop.begin(reason=UNHEALTHY)
+    stop.finish(failure="b lags")
+    assert [stop.rule.was_refused("b", ready(ms)) for ms in (59_999, 60_000)] == [True, False]
+
+
+@pytest.mark.parametrize(
+    ("manager", "has_failed", "reason", "retries"),
+    [
+        (RUNNER, True, UNHEALTHY, True),
+        (KEEPER, True, UNHEALTHY, False),
+        (RUNNER, False, Reason.of(ReasonCode.PRIORITY_LOWERED), False),
+        (RUNNER, True, FAILBACK, False),
+    ],
+)
+def test_only_a_failover_is_retried_as_soon_as_the_runner_is_back(
+    manager, has_failed, reason, retries
+):
+    stop = Stopping(RUNNER, KEEPER)
+    stop.rule.is_urgent = has_failed
+    stop.rule.lost(manager)
+    assert not stop.begin(0, reason)
+    stop.report(manager)
+    assert bool(stop.begin(1000, reason)) is retries
+
+
+def test_a_failed_service_ends_the_pause_that_a_lost_runner_has_caused():
+    stop = Stopping(RUNNER, KEEPER, has_services=True, has_two_managers=True)
+    stop.rule.lost(RUNNER)
+    assert not stop.begin()
+    stop.report(RUNNER, instance_failures=1)
+    assert stop.begin()
+
+
+@pytest.mark.parametrize("is_replaced", [False, True])
+def test_a_recovery_clears_the_alarm_of_the_failover_but_not_that_of_a_switchover(is_replaced):
+    stop = Stopping()
+    stop.begin(reason=UNHEALTHY)
+    stop.finish(failure="b lags")
+    if is_replaced:
+        stop.parts.out.raise_alarm(alarm_texts.SUCCESSOR_FAILED.report(peer="c", detail="is gone"))
+    stop.rule.recovered()
+    assert bool(stop.alarm) is is_replaced
 
 
 def test_each_failure_of_the_primary_ends_the_pause_once():
@@ -402,6 +490,21 @@ def test_only_the_target_can_accept_and_only_while_this_node_leads():
     assert not parts.handover.offer.is_accepted
 
 
+def test_a_successor_that_cannot_store_advance_votes_takes_over_at_once():
+    parts = offering(is_accepted=False)
+    hear(parts, term=8, stored_for=None)
+    assert accept(parts).target == "b"
+    assert parts.handover.votes.named is None
+
+
+def test_an_accepted_offer_does_not_expire_silently():
+    parts = offering(asker="a")
+    hear(parts, 8000, term=8, stored_for="")
+    parts.handover.expire(ready(8000))
+    assert parts.handover.take_due_offer(parts.leadership, ready(8000)) is None
+    assert "could not write to its disk" in parts.out.alarms[AlarmName.HANDOVER_FAILED]
+
+
 @pytest.mark.parametrize("cause", ["unhealthy", "newer term", "no VIPs", "old version", "late"])
 def test_a_leader_stops_waiting_for_the_advance_votes(cause):
     parts, ms = offering(), 0
@@ -465,6 +568,13 @@ def test_a_refused_leader_picks_a_shorter_lease_that_all_objectors_accept(
     assert parts.handover.target_covering_me(parts.leadership, READY) == target
 
 
+def test_a_refused_leader_hands_over_even_to_a_degraded_peer():
+    parts = serving()
+    parts.leadership.lease.refusals = {"c": "promise"}
+    hear(parts, hard_ms=600, vetoed=True)
+    assert parts.handover.target_covering_me(parts.leadership, READY) == "b"
+
+
 def test_a_node_that_a_quorum_calls_dead_refuses_an_offer():
     parts = fit_parts()
     parts.roster.called_dead["a"] = ["b", "c"]
@@ -508,6 +618,24 @@ def test_a_provider_that_does_not_answer_restarts_the_failback_delay():
     failbacks(parts, 0)
     parts.handover.providers_verified(READY, is_ok=False)
     assert failbacks(parts, 30, 60, 90) == [90]
+
+
+@pytest.mark.parametrize(("answered_ms", "chosen"), [(59_001, [60]), (59_000, [])])
+def test_a_providers_answer_permits_a_failback_for_less_than_a_second(answered_ms, chosen):
+    parts = serving(failback=True)
+    rows = {"web": external.AddressRow(failure="timeout")}  # no risk: the address does not work
+    parts.roster.own_facts = {external.TOPIC: external.encode(rows)}
+    parts.handover.providers_verified(ready(answered_ms), is_ok=True)
+    assert failbacks(parts, 0, 60) == chosen
+
+
+def test_the_failback_delay_restarts_after_a_pause():
+    parts = serving(failback=True)
+    failbacks(parts, 0)
+    parts.maintenance.is_paused = True
+    failbacks(parts, 30)
+    parts.maintenance.is_paused = False
+    assert failbacks(parts, 60, 119, 120) == [120]
 
 
 def test_no_failback_competes_with_a_pending_offer():

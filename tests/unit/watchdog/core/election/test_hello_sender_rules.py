@@ -122,3 +122,34 @@ def test_the_reason_in_a_standbys_finding_keeps_its_form():
     row = {"findings": own_findings(parts, READY), "facts": dict(own_facts(parts, READY))}
     assert _ineligibility(row).clause == "PostgreSQL: it is off"
     assert _ineligibility(row | {"facts": {}}).clause == "its PostgreSQL server is off"
+
+
+@pytest.mark.parametrize(("is_waiting", "is_elsewhere"), [(True, False), (False, True)])
+def test_the_form_of_a_reason_is_not_sent_without_its_finding(is_waiting, is_elsewhere):
+    parts = fit_parts()
+    parts.self_test, parts.facts = (), (("role", b"{}"),)
+    parts.eligibility.start_penalty(READY)
+    parts.eligibility.is_waiting = is_waiting
+    parts.eligibility.elsewhere = Reason.of(ReasonCode.ELSEWHERE) if is_elsewhere else None
+    assert (own_findings(parts, READY), own_facts(parts, READY)) == ((), parts.facts)
+
+
+@pytest.mark.parametrize(
+    ("changes", "unreachable"),
+    [
+        ({"start_wait_ns": 1}, ("c",)),
+        ({"has_replicated_data": True}, ("c",)),
+        ({"has_replicated_data": True, "has_fence": True}, ()),
+        ({"has_replicated_data": True, "has_services": False}, ()),
+        ({}, ()),
+    ],
+    ids=["start wait", "replicated", "fence", "no services", "old recording"],
+)
+def test_a_node_with_unfenced_services_reports_lost_peers_before_its_first_self_test(
+    changes, unreachable
+):
+    rig = Rig(settings(**{"has_services": True, **changes}))
+    rig.cut.add("c")
+    rig.advance(100)
+    said = status_of(rig)
+    assert (said.findings, said.unreachable) == (None, unreachable)
