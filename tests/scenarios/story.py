@@ -256,6 +256,11 @@ class Story:
         """`wipe b`: replace its disk with an empty one."""
         self.machine(name).disk = Disk()
 
+    def do_damage(self, name: str) -> None:
+        """`damage b`: damage the other slot of its state file, which may have been the newer."""
+        disk = self.machine(name).disk
+        disk.damaged = disk.record
+
     def do_rollback(self, name: str) -> None:
         """`rollback b`: put back the record before the last one."""
         disk = self.machine(name).disk

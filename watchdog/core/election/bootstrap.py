@@ -359,7 +359,10 @@ class Bootstrap:
         store.adopt(max(term, store.term, self._ctx.guardian.last_epoch), BLOCKED)
         store.promise(self._ctx.timing.promise_ms, now)
         self._least_term = store.term
-        self._become_intact(now)
+        if store.old_members:  # a damaged record still names the members that may be a quorum
+            self.recovery, store.is_held = RecoveryState.ACCEPTING, False
+        else:
+            self._become_intact(now)
         self._ctx.out.log("recovered", term=store.term, answers=",".join(sorted(self._answers)))
 
     def _become_intact(self, now: Instant) -> None:

@@ -232,8 +232,23 @@ def test_an_earlier_query_does_not_hide_a_clock_that_is_behind():
 
 def test_accepting_a_member_list_with_a_damaged_state_file_allows_no_second_vote():
     node = Recovering(old_members=OLD)
+    store = node.parts.store
     node.reply("bc")
-    assert (node.votes, node.parts.store.term, node.parts.store.voted_for) == (True, 7, BLOCKED)
+    save_all(node.parts, READY)
+    node.reply("b")
+    assert not node.votes
+    node.tick(1250)
+    assert (node.votes, store.old_members, store.term, store.voted_for) == (True, (), 7, BLOCKED)
+
+
+def test_a_damaged_state_file_does_not_end_the_wait_for_the_old_members():
+    old = (("a", 1), ("x", 1), ("y", 1))
+    node = Recovering(old_members=old)
+    for ms in range(0, 30_000, 1000):
+        node.tick(ms)
+        node.reply("bc", ms, amnesiac=True)
+        save_all(node.parts, READY)
+    assert (node.votes, node.parts.store.durable.old_members) == (False, old)
 
 
 @pytest.mark.parametrize("is_stored", [True, False])
