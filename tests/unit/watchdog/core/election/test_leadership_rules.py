@@ -25,11 +25,13 @@ from tests.unit.watchdog.core.support import (
 from watchdog.child.packets import (
     Escalate,
     Extend,
+    Reannounce,
 )
 from watchdog.core.election.handover import FAILBACK
 from watchdog.core.election.leadership import ROUNDS_MAX, Lease
 from watchdog.core.messages import (
     GONE_NO,
+    Beacon,
     Nack,
     PreVoteReply,
     Release,
@@ -81,6 +83,12 @@ def test_a_lease_reports_each_extension_once():
     assert not lease.recount()
 
 
+def test_a_lease_that_needs_a_router_expects_an_answer_to_its_first_round():
+    parts = fit_parts()
+    parts.roster.set_tie_breaker(is_me=True, needs_gateway=True)
+    assert Lease(parts.ctx, tenure("a")).expects_grant
+
+
 def test_a_refusal_stands_until_a_newer_heartbeat_is_acknowledged():
     _, leadership = leading()
     leadership.lease.refusals["b"] = "promise"
@@ -128,6 +136,11 @@ def test_a_voter_that_refused_before_it_exited_is_reported_as_refusing():
 # --- the ballot
 
 
+def test_a_node_that_hears_no_quorum_does_not_campaign():
+    candidacy = fit_parts().candidacy
+    assert [candidacy.may_start(ready(ms)) for ms in (0, 5000)] == [True, False]
+
+
 def test_standing_ends_the_pre_vote_and_so_does_abandoning():
     candidacy = fit_parts().candidacy
     for end in (candidacy.abandon, candidacy.stand):
@@ -171,6 +184,12 @@ def test_a_candidate_that_has_asked_for_votes_yields_only_to_a_current_leader(ri
     parts.voter.release(release("c"), READY)
     candidacy.yield_to(rival, READY)
     assert (candidacy.ballot is None, parts.store.voted_for) == (yields, "a")
+
+
+def test_a_candidate_that_still_waits_for_its_disk_may_vote_for_a_rival_in_the_same_term():
+    parts, candidacy = standing(has_asked=False)
+    candidacy.yield_to(vote(), READY)
+    assert parts.voter.may_vote(vote(), READY)
 
 
 @pytest.mark.parametrize(
@@ -357,3 +376,44 @@ def test_a_stored_member_list_counts_only_from_a_voter_that_supports_the_current
     heartbeat(leadership, 200)
     leadership.granted("c", grant("c", 2, 200, stored=DIGEST), ready(200))
     assert leadership.lease.stored_by(ready(200)) == {"c"}
+
+
+def test_an_acknowledgement_from_another_process_of_a_voter_is_not_a_heartbeat_quorum():
+    _, leadership = leading("")
+    leadership.granted("b", grant(voter_inc=inc_of("b", 1)), READY)
+    assert not leadership.has_beacon_quorum()
+
+
+@pytest.mark.parametrize(
+    ("is_on", "has_restarted", "count"), [(True, False, 1), (True, True, 0), (False, False, 0)]
+)
+def test_held_vips_are_announced_again_for_a_late_follower_unless_it_has_just_started(
+    is_on, has_restarted, count
+):
+    parts, leadership = leading()
+    parts.guardian.is_on = is_on
+    if has_restarted:
+        leadership.lease.peer_started("c")
+    acknowledge(leadership, "cc")
+    assert len(taken(parts, Reannounce)) == count
+
+
+def test_a_reelection_does_not_discard_the_heartbeat_that_the_guardian_is_registering():
+    parts, leadership = leading()
+    leadership.reelect_above(8, READY)
+    leadership.beacon(READY)
+    save_all(parts, READY)
+    leadership.vote_is_durable(READY)
+    leadership.round_opened(1, 2, READY)
+    assert len(sent(parts.out.drain(), Beacon)) == 2
+
+
+@pytest.mark.parametrize(("followers", "asked"), [("b", ["b"]), ("", [])])
+def test_a_reelection_asks_only_known_processes_and_only_under_a_lease(followers, asked):
+    parts, leadership = leading(followers)
+    parts.roster.peers["c"].inc = None
+    leadership.reelect_above(8, READY)
+    save_all(parts, READY)
+    leadership.vote_is_durable(READY)
+    leadership.round_opened(1, 2, READY)
+    assert [peer for peer, _ in sent(parts.out.drain(), Vote)] == asked

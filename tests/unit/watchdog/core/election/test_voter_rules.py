@@ -121,6 +121,14 @@ def test_a_sit_out_that_has_ended_resumes_for_a_longer_promise():
     assert restarted.voter.next_ns(READY) == ns(5000)
 
 
+def test_a_longer_promise_that_has_just_expired_does_not_delay_the_next_election():
+    voter = fit_parts().voter
+    voter.expire(READY)
+    voter.prolong_sitout(5000, after(5000))
+    voter.expire(after(5000))
+    assert voter.free_since == READY
+
+
 def test_a_voter_wakes_for_the_first_restriction_that_ends():
     parts = fit_parts()
     assert parts.voter.next_ns(after(1250)) is None
@@ -173,6 +181,14 @@ def test_a_reservation_ends_with_the_exit_of_the_successor_and_is_not_renewed_by
     assert voter.reserve.node == "c"
     voter.release(release("c", GONE_NO), READY)
     voter.release(release(successor="c"), READY)
+    assert voter.reserve is None
+
+
+def test_a_repeated_exit_notice_ends_a_reservation_that_was_made_after_the_first():
+    voter = fit_parts().voter
+    voter.release(release("c", GONE_NO), READY)
+    voter.release(release(successor="c"), READY)
+    voter.release(release("c", GONE_NO), READY)
     assert voter.reserve is None
 
 
