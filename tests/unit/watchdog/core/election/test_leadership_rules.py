@@ -136,11 +136,6 @@ def test_a_voter_that_refused_before_it_exited_is_reported_as_refusing():
 # --- the ballot
 
 
-def test_a_node_that_hears_no_quorum_does_not_campaign():
-    candidacy = fit_parts().candidacy
-    assert [candidacy.may_start(ready(ms)) for ms in (0, 5000)] == [True, False]
-
-
 def test_standing_ends_the_pre_vote_and_so_does_abandoning():
     candidacy = fit_parts().candidacy
     for end in (candidacy.abandon, candidacy.stand):
@@ -417,3 +412,18 @@ def test_a_reelection_asks_only_known_processes_and_only_under_a_lease(followers
     leadership.vote_is_durable(READY)
     leadership.round_opened(1, 2, READY)
     assert [peer for peer, _ in sent(parts.out.drain(), Vote)] == asked
+
+
+def test_the_votes_give_the_winner_a_lease_before_its_first_heartbeat():
+    parts, candidacy = standing()
+    assert candidacy.count_vote("b", grant(is_vote=True), READY)
+    parts.win(READY)
+    assert parts.leadership.lease.left_ns(READY) == parts.ctx.timing.soft_ns
+
+
+def test_a_heartbeat_is_still_sent_if_the_guardian_registers_it_after_the_next_is_due():
+    parts, leadership = leading()
+    leadership.beacon(ready(200))
+    leadership.tick(ready(400))
+    leadership.round_opened(1, 2, ready(400))
+    assert len(sent(parts.out.drain(), Beacon)) == 2

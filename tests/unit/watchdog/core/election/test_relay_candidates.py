@@ -84,3 +84,12 @@ def test_a_candidate_is_not_indirect_if_it_is_heard_or_its_reporter_is_not(ms):
     hear(parts, ms, "b", relayed=("c",), **CURRENT)
     hear(parts, ms, "c", **CURRENT)
     assert not has_indirect_candidate(parts.ctx, ready(LATER_MS))
+
+
+@pytest.mark.parametrize(("startup", "gives_way"), [(StartPhase.OVER, True), ("", False)])
+def test_one_voter_of_an_old_version_keeps_the_coordinator_from_giving_way(startup, gives_way):
+    parts = fit_parts(given=settings(names="abcd"))
+    hear(parts, peer="b", relayed=("c",), **CURRENT)
+    hear(parts, peer="d", startup=startup)
+    parts.roster.link_closed("c", inc_of("c"))
+    assert has_indirect_candidate(parts.ctx, ready(0)) is gives_way
