@@ -15,6 +15,7 @@ SAMPLES: Final = {
     "outlook": "a failover would not help",
     "path": "/srv/db",
     "peer": "a",
+    "peers": ["a", "c"],
     "risk": "can lose writes in a power failure",
     "service": "db",
     "setting": "bind",
@@ -75,7 +76,7 @@ RECORD_NOT_STORED: Final = services.SERVICE_REPLICATION.variant(
 AWAITS_REMOVED: Final = services.SERVICE_REPLICATION.variant(
     cause="a failover of {service} would wait for {peers}, which was removed but may have "
     "the only copy of a commit",
-    remedy="if this lasts over 30 s, see docs/reference/mariadb.md#replicas-outside-the-cluster",
+    remedy="see docs/reference/mariadb.md#replicas-outside-the-cluster if this lasts over 30 s",
 )
 HELD: Final = services.SERVICE_REPLICATION.variant(
     cause="{service} stays stopped {here}: it was declared off as the primary, and may have "
@@ -93,7 +94,7 @@ UNSAFE_SETTINGS: Final = services.SERVICE_SETTINGS.variant(
 OUTSIDE_REPLICA: Final = UNSAFE_SETTINGS.variant(
     cause="{service} can lose writes in a failover, because a server outside the cluster confirms "
     "its commits",
-    remedy="find it with SHOW SLAVE HOSTS, and stop it or turn off its rpl_semi_sync_slave_enabled",
+    remedy="run `SHOW SLAVE HOSTS` to find it, and turn off its rpl_semi_sync_slave_enabled",
 )
 IDLE_EVENTS: Final = UNSAFE_SETTINGS.variant(
     cause="{service} does not run its scheduled events when it is promoted {here}"
