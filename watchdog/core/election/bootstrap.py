@@ -282,7 +282,8 @@ class Bootstrap:
         expire, this node first refrains from voting for as long as it would after a restart.
         """
         voter, store = self._ctx.voter, self._ctx.store
-        moved = {self._ctx.me, *self._answers}
+        # A node that has lost its state has not stored the new list, and may yet return to the old.
+        moved = {self._ctx.me, *(name for name, reply in self._answers.items() if reply.seq)}
         if voter.is_sitting_out(now) or not self._old_weights.meets_every_quorum(moved):
             return
         if not store.has_written:
@@ -361,6 +362,7 @@ class Bootstrap:
         self._least_term = store.term
         if store.old_members:  # a damaged record still names the members that may be a quorum
             self.recovery, store.is_held = RecoveryState.ACCEPTING, False
+            store.touch()
         else:
             self._become_intact(now)
         self._ctx.out.log("recovered", term=store.term, answers=",".join(sorted(self._answers)))

@@ -466,7 +466,9 @@ class OperatorHandler:
             self._reply(command.rid, text, ok=False)
         elif bootstrap.force():
             text = "forms with a quorum, without the missing members"
-            if not bootstrap.may_form(now):
+            if self._parts.store.old_members:
+                text = "recovers its state, but still waits for the members of the previous list"
+            elif not bootstrap.may_form(now):
                 text = "the cluster will form as soon as a quorum of its members has answered"
             self._reply(command.rid, text, ok=True)
         else:

@@ -273,3 +273,21 @@ def test_a_node_stops_waiting_for_the_old_members_once_it_adopts_the_clusters_li
     assert not node.votes
     node.rule.members_changed(READY)
     assert (node.votes, node.rule.waiting_for()) == (True, [])
+
+
+@pytest.mark.parametrize(("seq", "votes"), [(0, False), (1, True)])
+def test_an_old_member_counts_only_once_it_has_stored_the_new_list(seq, votes):
+    node = Recovering(amnesiac=False, old_members=(("a", 1), ("b", 1), ("d", 1)))
+    for ms in range(0, 5000, 500):
+        node.tick(ms)
+        node.reply("b", ms, amnesiac=True, seq=seq)
+        save_all(node.parts, READY)
+    assert node.votes is votes
+
+
+def test_a_damaged_state_file_is_written_again_even_if_the_recovery_changes_no_term():
+    node = Recovering(old_members=OLD)
+    store = node.parts.store
+    store.term, store.voted_for, store.max_promise_ms = 7, BLOCKED, TIMING.promise_ms
+    node.reply("bc")
+    assert store.next_save(READY)
