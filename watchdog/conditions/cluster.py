@@ -126,7 +126,8 @@ AWAITING_FORMATION: Final = AWAITING_PEERS.variant(
 )
 AWAITING_STATE: Final = AWAITING_PEERS.variant(remedy="start quorumdog on those nodes")
 AWAITING_AGREEMENT: Final = AWAITING_PEERS.variant(
-    remedy="while none of them has accepted the change, restore the old file to cancel it"
+    remedy="while none of them has accepted the change, restore the old file to cancel it; "
+    "if one has lost its state, see docs/changes.md#change-the-members-with-a-restart"
 )
 
 NO_QUORUM: Final = Condition(

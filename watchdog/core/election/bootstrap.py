@@ -131,7 +131,13 @@ class Bootstrap:
     def waiting_for(self) -> list[str]:
         if self.recovery is RecoveryState.INTACT:
             return []
-        return sorted(self._joined_peers() - set(self._answers))
+        is_accepting = self.recovery is RecoveryState.ACCEPTING
+        return sorted(self._joined_peers() - (self._moved if is_accepting else {*self._answers}))
+
+    @property
+    def _moved(self) -> set[str]:
+        """A peer that has lost its state has not stored the new list, and may return to the old."""
+        return {self._ctx.me, *(name for name, reply in self._answers.items() if reply.seq)}
 
     def _joined_peers(self) -> set[str]:
         """Return the peers that may have voted or led under the current member list."""
@@ -282,9 +288,7 @@ class Bootstrap:
         expire, this node first refrains from voting for as long as it would after a restart.
         """
         voter, store = self._ctx.voter, self._ctx.store
-        # A node that has lost its state has not stored the new list, and may yet return to the old.
-        moved = {self._ctx.me, *(name for name, reply in self._answers.items() if reply.seq)}
-        if voter.is_sitting_out(now) or not self._old_weights.meets_every_quorum(moved):
+        if voter.is_sitting_out(now) or not self._old_weights.meets_every_quorum(self._moved):
             return
         if not store.has_written:
             store.is_held = False

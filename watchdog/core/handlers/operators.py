@@ -466,10 +466,10 @@ class OperatorHandler:
             self._reply(command.rid, text, ok=False)
         elif bootstrap.force():
             text = "forms with a quorum, without the missing members"
-            if self._parts.store.old_members:
-                text = "recovers its state, but still waits for the members of the previous list"
-            elif not bootstrap.may_form(now):
+            if not bootstrap.may_form(now):
                 text = "the cluster will form as soon as a quorum of its members has answered"
+            elif self._parts.store.old_members:
+                text = "recovers its state, then waits until enough previous members have accepted"
             self._reply(command.rid, text, ok=True)
         else:
             is_intact = bootstrap.recovery is RecoveryState.INTACT

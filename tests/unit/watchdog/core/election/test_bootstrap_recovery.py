@@ -283,6 +283,7 @@ def test_an_old_member_counts_only_once_it_has_stored_the_new_list(seq, votes):
         node.reply("b", ms, amnesiac=True, seq=seq)
         save_all(node.parts, READY)
     assert node.votes is votes
+    assert node.parts.bootstrap.waiting_for() == ([] if votes else ["b", "c"])
 
 
 def test_a_damaged_state_file_is_written_again_even_if_the_recovery_changes_no_term():
