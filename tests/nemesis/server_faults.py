@@ -6,7 +6,6 @@ These faults never restart a server, because that is quorumdog's job.
 import os
 import signal
 import subprocess
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
@@ -80,8 +79,9 @@ def restart(it: Injection) -> None:
     server.run("pg_ctl", "restart", "-w", "-l", str(it.testbed.site.manual_log(it.victim)))
 
 
-def restart_unless_locked(it: Injection) -> bool:
-    """Return False if the start lock has refused the start."""
+@contextmanager
+def restarted(it: Injection) -> Iterator[None]:
+    """Outside a pause, the start gives a standby, or is refused by the start lock."""
     log = it.testbed.site.manual_log(it.victim)
     size = log.stat().st_size
     try:
@@ -89,21 +89,6 @@ def restart_unless_locked(it: Injection) -> bool:
     except LabError:
         if b"postmaster.opts" not in log.read_bytes()[size:]:
             raise
-        return False
-    return True
-
-
-def restart_in_pause(it: Injection) -> None:
-    """The lock stays until a quorum knows of the stop, so the manual says to repeat the start."""
-    if not restart_unless_locked(it):
-        time.sleep(1)
-        restart(it)
-
-
-@contextmanager
-def restarted(it: Injection) -> Iterator[None]:
-    """Outside a pause, the start gives a standby, or is refused by the start lock."""
-    restart_unless_locked(it)
     yield
 
 

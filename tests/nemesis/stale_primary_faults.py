@@ -12,14 +12,7 @@ from typing import Final
 
 from tests.nemesis import victims
 from tests.nemesis.faults import MUST, NEVER, SERVER_DISKS, SERVERS, Does, Fault, Injection, killed
-from tests.nemesis.server_faults import (
-    FREE,
-    RECOVERY_S,
-    operate,
-    processes,
-    restart_in_pause,
-    signalled,
-)
+from tests.nemesis.server_faults import FREE, RECOVERY_S, operate, processes, restart, signalled
 from tests.nemesis.victims import NotInjectedError
 from watchdog.cli.demo.lab import LabError
 
@@ -88,7 +81,7 @@ def start_after_keeper_kill(it: Injection) -> Iterator[None]:
 def start_after_resume(start: Does, it: Injection) -> Iterator[None]:
     """The primary is restarted during a pause, which must work. `start` follows `resume`."""
     operate(it, "pause", "--for", "5m")
-    restart_in_pause(it)
+    restart(it)
     it.testbed.site.wait_commit(FAILOVER_S)
     assert it.testbed.site.primary() == it.victim, "a restart during a pause caused a failover"
     operate(it, "resume")
