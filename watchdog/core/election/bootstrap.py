@@ -136,7 +136,7 @@ class Bootstrap:
 
     @property
     def _moved(self) -> set[str]:
-        """A peer that has lost its state has not stored the new list, and may return to the old."""
+        """The nodes that have stored the new list. One without state may return to the old list."""
         return {self._ctx.me, *(name for name, reply in self._answers.items() if reply.seq)}
 
     def _joined_peers(self) -> set[str]:

@@ -273,7 +273,7 @@ NAMES_SIZE_MAX: Final = 1500
 
 
 def abbreviated(node: str) -> str:
-    """Return a substitute for a node name, of which even the largest cluster's fit in a policy."""
+    """Shorten a node name, so that a policy can name every standby of the largest cluster."""
     return node if len(node) <= 14 else f"{node[:7]}~{zlib.crc32(node.encode()) >> 8:06x}"
 
 
