@@ -74,7 +74,9 @@ def form_command(*, without: str | None, yes: bool, **where: Unpack[DaemonOption
     """Form a cluster without missing or lost nodes.
 
     If a configured node is missing at the very first start, run this without options on a node that
-    `quorumdog status` shows as waiting. A quorum of the nodes must be reachable.
+    `quorumdog status` shows as waiting. A quorum of the nodes must be reachable. If the cluster
+    has run before, first make sure that the missing nodes and all former members are stopped.
+    Otherwise two nodes could hold the VIP.
 
     If the quorum is permanently lost, run it with `--without b,c` on one surviving node to revoke
     the votes of b and c. That is refused while one of them answers, even with another key, cluster
