@@ -314,7 +314,9 @@ def share_application_name(databases: Databases) -> None:
 
 
 def senders(databases: Databases) -> list[str]:
-    return databases.query(VIP, "select application_name from pg_stat_replication").split()
+    """The connected standbys. A keeper's test login also has a row, in the state `startup`."""
+    sql = "select application_name from pg_stat_replication where state <> 'startup'"
+    return databases.query(VIP, sql).split()
 
 
 @contextmanager
