@@ -63,7 +63,8 @@ def record(modules: Iterable[str]) -> Entries:
 
         return run_recorded
 
-    compiler, made = vars(re)["_compiler"], []
+    compiler = vars(re)["_compiler"]
+    made: list[tuple[Any, ...]] = []
     compile_pattern, make_pattern = compiler.compile, _sre.compile
 
     def make_recorded(pattern: object, flags: int, code: list[int], *groups: Any) -> object:

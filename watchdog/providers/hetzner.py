@@ -111,8 +111,8 @@ def _find(api: Api, address: str) -> Json:
     """Return the floating IP that contains `address`. An IPv6 floating IP is a /64 network."""
     for page in range(1, PAGES_MAX + 1):
         reply = api.call("GET", "/floating_ips", params={"page": page, "per_page": PAGE_SIZE})
-        floating: Json
-        for floating in reply["floating_ips"]:
+        floating_ips: list[Json] = reply["floating_ips"]
+        for floating in floating_ips:
             if ip_address(address) in ip_network(floating["ip"], strict=False):
                 return floating
         if not reply.get("meta", {}).get("pagination", {}).get("next_page"):
