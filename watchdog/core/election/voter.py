@@ -544,6 +544,8 @@ class Voter:
         # already have restored it. A process that has exited cannot return.
         if is_first or tenure.no == GONE_NO:
             self._unrank(tenure)
+        if is_first and release.reason:  # it has led, so a reservation for it has done its job
+            self.cancel_reservation(tenure.node)
         successor = release.successor
         if successor is not None and is_first and self.promise is None:
             self.reserve = VoteReservation(successor, now.boot_ns + self._timing.reserve_ns)
@@ -560,7 +562,7 @@ class Voter:
             self.cancel_reservation(tenure.node)
 
     def cancel_reservation(self, node: str) -> None:
-        """Stop reserving this node's vote for `node`, a successor that cannot take over."""
+        """Stop reserving this node's vote for `node`, which cannot take over or has resigned."""
         if self.reserve is not None and self.reserve.node == node:
             self.reserve = None
 
