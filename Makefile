@@ -1,7 +1,7 @@
 # Run `make` to list the targets.
 # `make demo` and `make test` set up their prerequisites on the first run.
 
-PYTHON ?= $(firstword $(foreach p,python3 python3.14 python3.13 python3.12 python3.11,$(shell $p -c \
+PYTHON ?= $(firstword $(foreach p,python3 python3.15 python3.14 python3.13 python3.12 python3.11,$(shell $p -c \
 	'import sys; print(sys.executable if sys.version_info >= (3, 11) else "")' 2>/dev/null)) python3)
 VENV := .venv
 PY := $(VENV)/bin/python

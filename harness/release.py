@@ -19,9 +19,10 @@ from functools import cache
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from harness import compile_cache
+from harness import compile_cache, missing_calls
 from harness.processes import REPOSITORY
 from watchdog.cli.demo.scenario import DemoCluster
+from watchdog.system import libc, spawn
 
 V0_1_0: Final = "1cc84ef"
 V0_2_0: Final = "9795431b"
@@ -72,6 +73,13 @@ def export(commit: str, directory: Path) -> None:
     archive = subprocess.check_output([*GIT, "-c", "tar.umask=022", "archive", commit, *PACKAGES])
     directory.mkdir(exist_ok=True)
     subprocess.run(["tar", "-x", "-C", directory], input=archive, check=True)
+    if missing_calls.is_needed():
+        package = directory / "watchdog"
+        for source in map(Path, (libc.__file__, spawn.__file__, missing_calls.__file__)):
+            shutil.copyfile(source, package / f"_{source.name}")
+        with (package / "__init__.py").open("a", encoding="utf-8") as file:
+            file.write("from . import _libc, _missing_calls, _spawn\n")
+            file.write("_missing_calls.supply(_libc, _spawn)\n")
 
 
 def compile_packages(directory: Path) -> None:

@@ -221,6 +221,6 @@ fi
 
 if ! "$python" -c 'import sys; sys.exit(sys.version_info < (3, 11))'; then
     echo "$python is $("$python" -V 2>&1); quorumdog needs Python 3.11 or newer." >&2
-    echo "Install one, then: make PYTHON=python3.12 ..." >&2
+    echo "Install one, then: make PYTHON=python3.15 ..." >&2
     exit 1
 fi

@@ -35,8 +35,10 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        python: ["3.11", "3.12", "3.13", "3.14"]
+        python: ["3.11", "3.12", "3.13", "3.14", "3.15"]
         suite: ${{ fromJSON(needs.plan.outputs.suites) }}
+        exclude:
+          - { python: "3.11", suite: docs } # Sphinx needs 3.12
     steps:
       - uses: actions/checkout@v5
         with:

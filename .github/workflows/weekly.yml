@@ -40,7 +40,7 @@ jobs:
           persist-credentials: false
       - uses: ./.github/actions/prepare
         with:
-          python: "3.13"
+          python: "3.15"
       - run: sudo env "PATH=$PATH" make extended SUITES="$SUITE"
         env:
           SUITE: ${{ matrix.suite }}

@@ -27,7 +27,6 @@ import itertools
 import os
 import resource
 import select
-import signal
 import struct
 import time
 from collections.abc import Callable, Iterable, Sequence
@@ -36,7 +35,7 @@ from typing import Final, NamedTuple
 from lifecheck.detector import DETAIL_MAX
 from lifecheck.processes.matching import Matcher, ProcessRule, has_exited
 from lifecheck.processes.new_pids import YOUNG_MAX, NewPidTracker
-from watchdog.system import procfs
+from watchdog.system import libc, procfs
 from watchdog.timing import clock
 
 NO_PIDFD: Final = -1
@@ -81,7 +80,7 @@ def track(pid: int, find: Callable[[int], frozenset[int]]) -> TrackedProcess | N
     or has already exited.
     """
     try:
-        fd = os.pidfd_open(pid)
+        fd = libc.pidfd_open(pid)
     except OSError as error:
         if error.errno in NO_SUCH_PROCESS:
             return None
@@ -263,7 +262,7 @@ def zombie_status(pid: int, fd: int) -> int | None:
     if len(fields) <= _EXIT_CODE_FIELD or fields[0] != b"Z":
         return None
     try:
-        signal.pidfd_send_signal(fd, 0)
+        libc.pidfd_send_signal(fd, 0)
     except OSError:
         return None  # it has been reaped, so the pid may have belonged to another process
     return int(fields[_EXIT_CODE_FIELD]) or None

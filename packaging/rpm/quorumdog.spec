@@ -51,7 +51,7 @@ fi
 set -- configure
 %include %{checkout}/packaging/debian/postinst
 
-%triggerpostun -- python3, python3.11, python3.12, python3.13, python3.14
+%triggerpostun -- python3, python3.11, python3.12, python3.13, python3.14, python3.15
 [ -e %{home}/bin/python ] || %{home}/libexec/select_python.sh || true
 
 %preun

@@ -63,6 +63,7 @@ SPAWNS = (
     "subprocess",
     "os.posix_spawn",
     "os.posix_spawnp",
+    "watchdog.system.spawn",
     "os.fork",
     "os.forkpty",
     "os.system",

@@ -13,6 +13,8 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
+from watchdog.system import libc
+
 LIBRARIES: Final = Path("/usr/lib")
 NAME: Final = "libfaketime.so.1"
 MONOTONIC_WAITS: Final = (b"timerfd_settime", b"pthread_cond_timedwait")
@@ -49,7 +51,7 @@ def become_guardian(plan: Mapping[str, Any]) -> None:
     """As in the product, but its children get another environment."""
     from watchdog.guardian.main import run
 
-    descriptor = os.memfd_create("plan", 0)
+    descriptor = libc.memfd_create("plan", 0)
     os.write(descriptor, json.dumps(plan).encode())
     os.lseek(descriptor, 0, os.SEEK_SET)
     sys.exit(run(descriptor))

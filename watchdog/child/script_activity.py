@@ -12,6 +12,7 @@ import struct
 from collections.abc import Hashable
 from typing import Final
 
+from watchdog.system import libc
 from watchdog.timing import clock
 
 SLOT: Final = struct.Struct("q")
@@ -21,9 +22,9 @@ HOOKS, SANDBOXED_SCRIPTS, UNRESTRICTED_SCRIPTS = SLOTS
 
 def create() -> int:
     """Return a new memfd. It is allocated now, and no child can change its size."""
-    fd = os.memfd_create("script-activity", os.MFD_CLOEXEC | os.MFD_ALLOW_SEALING)
+    fd = libc.memfd_create("script-activity", libc.MFD_CLOEXEC | libc.MFD_ALLOW_SEALING)
     os.pwrite(fd, bytes(len(SLOTS) * SLOT.size), 0)
-    fcntl.fcntl(fd, fcntl.F_ADD_SEALS, fcntl.F_SEAL_SHRINK | fcntl.F_SEAL_GROW | fcntl.F_SEAL_SEAL)
+    fcntl.fcntl(fd, libc.F_ADD_SEALS, libc.F_SEAL_SHRINK | libc.F_SEAL_GROW | libc.F_SEAL_SEAL)
     return fd
 
 

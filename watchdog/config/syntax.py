@@ -2,8 +2,7 @@
 
 `tomllib` reports no line numbers for keys, so a text that it has accepted is scanned again for
 table headers and `key = value` statements. Keys in an inline table get the line of the enclosing
-statement, because TOML 1.0 keeps them on one line. In a key path, `probe[2]` stands for the second
-`[[check.db.probe]]` table.
+statement. In a key path, `probe[2]` stands for the second `[[check.db.probe]]` table.
 
 Each candidate correction is tried, and is suggested only if the parser then gets further in the
 text. Messages show no values, because a value may be a secret that was put in the wrong place.

@@ -23,6 +23,7 @@ from watchdog.guardian.programs.spawning import Reaper, separate
 from watchdog.log import history_writer
 from watchdog.log.history_sink import ROOM, open_pair
 from watchdog.plan.model import Plan
+from watchdog.system import libc
 from watchdog.timing.instant import SECOND
 
 COMMAND: Final = (sys.executable, "-I", "-m", "watchdog.history")
@@ -62,7 +63,7 @@ class HistoryProcess:
         self._written, self.entries = open_pair()
         self._asked, self.questions = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self._asked.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, ROOM)
-        self._error = os.memfd_create("history-error", os.MFD_CLOEXEC)
+        self._error = libc.memfd_create("history-error", libc.MFD_CLOEXEC)
         self._prepared: tuple[Plan, users.Account | None] | None = None
         self.pid = 0
         self._pidfd = -1
@@ -88,7 +89,7 @@ class HistoryProcess:
         if self.pid == 0:
             self._run_child(plan, account)
         scheduling.apply_to_hook(self.pid, plan.node.scheduling)
-        self._pidfd = os.pidfd_open(self.pid)
+        self._pidfd = libc.pidfd_open(self.pid)
 
     def supervise(self, context: RestartContext) -> None:
         """Restart the process whenever it exits, or if it could not be started."""
@@ -126,7 +127,7 @@ class HistoryProcess:
         try:
             argv = [*whose, *COMMAND, *map(str, inherited)]
             self.pid = children.spawn(argv, inherited, children.ENVIRONMENT)
-            self._pidfd = os.pidfd_open(self.pid)
+            self._pidfd = libc.pidfd_open(self.pid)
         except OSError as error:
             context.log.warning(INTERRUPTED, why=error.strerror or str(error))
         else:

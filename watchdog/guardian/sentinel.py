@@ -68,7 +68,7 @@ from watchdog.guardian.rules.policy import Due, policy_of, wake_ns
 from watchdog.guardian.rules.supervisors import RELEASE_COPIES, RELEASE_GAP_NS
 from watchdog.log.history_sink import HistorySink
 from watchdog.plan.model import VIP_LIST_SIZE_MAX, Plan, RoutePlan, VipPlan, routes_from
-from watchdog.system import activity, slow_start
+from watchdog.system import activity, libc, slow_start
 from watchdog.timing import clock
 from watchdog.timing.instant import MS, SECOND, Instant
 
@@ -349,7 +349,7 @@ def _run_child(context: SentinelContext, log: GuardianLog, problem: str) -> int:
     if problem:
         os.write(context.ready, problem.encode())
         return EXIT_FAILURE
-    guardian = os.pidfd_open(context.guardian)
+    guardian = libc.pidfd_open(context.guardian)
     if os.getppid() != context.guardian:
         return EXIT_FAILURE  # the guardian died before it could acquire the VIPs
     loop = SentinelLoop(context, guardian, log)
@@ -616,7 +616,7 @@ class Sentinel:
 
     def __init__(self, pid: int, context: SentinelContext) -> None:
         self.pid = pid
-        self.pidfd = os.pidfd_open(pid)
+        self.pidfd = libc.pidfd_open(pid)
         self._page = context.page
         self._wake = context.wake
         self._teardown = context.teardown
@@ -656,7 +656,7 @@ class Sentinel:
 
     def _kill(self) -> None:
         with contextlib.suppress(OSError):  # the process has already exited
-            signal.pidfd_send_signal(self.pidfd, signal.SIGKILL)
+            libc.pidfd_send_signal(self.pidfd, signal.SIGKILL)
 
     def node_started(self, pid: int) -> None:
         """Tell the sentinel that the unreaped child `pid` is the node process."""

@@ -16,7 +16,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
-from watchdog.system import procfs
+from watchdog.system import libc, procfs, spawn
 
 Starter = Callable[[int], int]
 """Starts a program in a new session, writing to the given descriptor, and returns its pid."""
@@ -56,7 +56,7 @@ class ChildProcess:
             self._pid = start(write_end)
             on_error.callback(os.waitpid, self._pid, 0)
             on_error.callback(self._kill)
-            self._pidfd = os.pidfd_open(self._pid)
+            self._pidfd = libc.pidfd_open(self._pid)
             on_error.pop_all()
             _UNREAPED[self._pid] = self
         os.set_blocking(self._pipe, False)
@@ -151,7 +151,7 @@ class ChildProcess:
         if self._exited.is_set():
             return
         with contextlib.suppress(ChildProcessError):
-            if not os.waitid(os.P_PIDFD, self._pidfd, os.WEXITED | os.WNOHANG | os.WNOWAIT):
+            if not os.waitid(libc.P_PIDFD, self._pidfd, os.WEXITED | os.WNOHANG | os.WNOWAIT):
                 return
             if self._is_terminated or not self._spares_group:
                 self._kill()
@@ -195,7 +195,7 @@ def popen(argv: Sequence[str], output: int, **options: Any) -> int:  # noqa: ANN
 
 def posix_spawn(path: str, argv: Sequence[str], environment: Mapping[str, str], output: int) -> int:
     """Spawn a program without fork, in a new session with default signals; return its pid."""
-    return os.posix_spawn(
+    return spawn.posix_spawn(
         path,
         tuple(argv),
         environment,

@@ -1,4 +1,8 @@
-"""Wraps system calls that Python 3.11 lacks, such as timerfd and prctl. Failures raise OSError."""
+"""Wraps system calls that a supported Python may lack. Failures raise OSError.
+
+Python 3.11 has no timerfd, and no version has prctl. A build for old kernels, such as
+conda-forge's, also omits memfd, pidfd and their constants.
+"""
 
 import contextlib
 import ctypes
@@ -19,7 +23,18 @@ MCL_ONFAULT: Final = 4
 PR_SET_PDEATHSIG: Final = 1
 PR_SET_NAME: Final = 15
 PR_SET_CHILD_SUBREAPER: Final = 36
+MFD_CLOEXEC: Final = 1
+MFD_ALLOW_SEALING: Final = 2
+F_ADD_SEALS: Final = 1033
+F_SEAL_SEAL: Final = 1
+F_SEAL_SHRINK: Final = 2
+F_SEAL_GROW: Final = 4
+F_SEAL_WRITE: Final = 8
+P_PIDFD: Final = 3
+TCP_NOTSENT_LOWAT: Final = 25
+SYS_PIDFD_SEND_SIGNAL: Final = 424
 SYS_OPEN_TREE: Final = 428
+SYS_PIDFD_OPEN: Final = 434
 OPEN_TREE_CLONE: Final = 1
 M_TRIM_THRESHOLD: Final = -1
 M_MMAP_THRESHOLD: Final = -3
@@ -34,11 +49,33 @@ _TimerSpec: Final = ctypes.c_long * 4
 """struct itimerspec: interval (s, ns), value (s, ns). Assumes that time_t is a long."""
 
 
-def _checked(result: int, call: str) -> int:
+def _checked(result: int, call: str = "") -> int:
     if result < 0:
         code = ctypes.get_errno()
-        raise OSError(code, f"{call}: {os.strerror(code)}")
+        raise OSError(code, f"{call}: {os.strerror(code)}" if call else os.strerror(code))
     return result
+
+
+def _int_argument(value: int) -> ctypes.c_long:
+    """Refuse what a C int cannot hold: a truncated pid would name another process."""
+    if ctypes.c_int(value).value != value:
+        raise OverflowError(f"{value} is too large for a system call")
+    return ctypes.c_long(value)
+
+
+def memfd_create(name: str, flags: int = MFD_CLOEXEC) -> int:
+    """Create a file in memory, like `os.memfd_create`."""
+    return _checked(_LIBC.memfd_create(os.fsencode(name), flags))
+
+
+def pidfd_open(pid: int) -> int:
+    """Open a descriptor that is readable once the process has exited, like `os.pidfd_open`."""
+    return _checked(_LIBC.syscall(*map(_int_argument, (SYS_PIDFD_OPEN, pid, 0))))
+
+
+def pidfd_send_signal(pidfd: int, number: int) -> None:
+    """Signal the process of `pidfd`, like `signal.pidfd_send_signal`."""
+    _checked(_LIBC.syscall(*map(_int_argument, (SYS_PIDFD_SEND_SIGNAL, pidfd, number, 0, 0))))
 
 
 def timerfd_create() -> int:

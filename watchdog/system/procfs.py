@@ -18,6 +18,7 @@ import os
 from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
 
+from watchdog.system import libc
 from watchdog.timing.instant import MS, SECOND
 
 COMMAND_SIZE_MAX: Final = 4096
@@ -104,7 +105,7 @@ def checked_stat(pid: int) -> ProcStat | None:
         if found := parse_stat(checked_read(path)):
             return found
         try:
-            os.close(os.pidfd_open(pid))  # unlike /proc with `hidepid`, this sees every process
+            os.close(libc.pidfd_open(pid))  # unlike /proc with `hidepid`, this sees every process
         except OSError as error:
             if error.errno in (*GONE, errno.EINVAL):
                 return None

@@ -15,7 +15,7 @@ from tests.wire.samples import CLUSTER_ID, DRAIN, RECORD, RECORD_WITH_LIST, TERM
 from watchdog.core.key_rotation import KeyRing
 from watchdog.guardian.ledger import LedgerError, LedgerFile
 from watchdog.guardian.rules.actions import LedgerRecord
-from watchdog.system import slot_format
+from watchdog.system import libc, slot_format
 from watchdog.system.slot_file import SlotFile
 from watchdog.system.slot_format import SlotDamage
 from watchdog.wire import keyring
@@ -168,7 +168,7 @@ def opened_keys() -> Target:
 
 def ledger() -> Target:
     """With any ledger content, the guardian must start or report why it cannot."""
-    fd = os.memfd_create("ledger", os.MFD_CLOEXEC)
+    fd = libc.memfd_create("ledger", libc.MFD_CLOEXEC)
     records = [bytes(7) + bytes((epoch, dirty)) for epoch in (0, 1, 255) for dirty in (0, 1, 2)]
     records += [b"", b"x", bytes(8), bytes(10), b"\xff" * 9, bytes(300)]
     genuine = [_slot(seq, record) for seq in (1, 2, 7, 8) for record in records]

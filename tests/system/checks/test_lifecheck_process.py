@@ -13,6 +13,7 @@ from typing import Any
 
 from tests.integration.lifecheck_node import FakeNode, eventually
 from tests.integration.plans import plan_json
+from watchdog.system import libc
 
 SLEEPER = ["/bin/sleep", "86399.5"]
 PROBE: dict[str, Any] = {
@@ -64,7 +65,7 @@ def document(folder: Path) -> bytes:
 
 def memory_file(data: bytes) -> int:
     """A descriptor that can be inherited."""
-    descriptor = os.memfd_create("plan")
+    descriptor = libc.memfd_create("plan")
     os.write(descriptor, data)
     return descriptor
 

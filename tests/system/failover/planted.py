@@ -13,6 +13,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
+from watchdog.system import libc
+
 NODE: Final = "watchdog.shell"
 """The laboratory recognises a node process by this word."""
 THIS: Final = str(Path(__file__).resolve())
@@ -42,7 +44,7 @@ def become_guardian(plan: Mapping[str, Any]) -> None:
     """As in the product, but with another command for the node process."""
     from watchdog.guardian.main import run
 
-    descriptor = os.memfd_create("plan", 0)
+    descriptor = libc.memfd_create("plan", 0)
     os.write(descriptor, json.dumps(plan).encode())
     os.lseek(descriptor, 0, os.SEEK_SET)
     sys.exit(run(descriptor, [sys.executable, "-I", THIS, NODE]))

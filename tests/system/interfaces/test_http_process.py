@@ -17,6 +17,7 @@ import pytest
 
 from harness.deadlines import expect_in_time, until
 from tests.integration.plans import plan_json
+from watchdog.system import libc
 
 MB: Final = 1000
 """In the unit of /proc."""
@@ -42,7 +43,7 @@ def plan(folder: Path, **http: Any) -> dict[str, Any]:
 
 def handed_down(given: dict[str, Any]) -> int:
     """The plan in the form in which the guardian passes it: a memory file."""
-    fd = os.memfd_create("plan")
+    fd = libc.memfd_create("plan")
     os.write(fd, json.dumps(given).encode())
     return fd
 

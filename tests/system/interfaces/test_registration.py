@@ -22,6 +22,7 @@ from ipc.lease import Lease
 from tests.system.ipc_clients import callers, events, line, unmoved, until
 from tests.system.observers import PATIENCE_S, scenario
 from tests.system.operator_actions import is_back, quorumdog, restart, switch_over
+from watchdog.system import libc
 
 NONE = '[lifecheck]\nmethod = "none"\n'
 LOST, NEVER_SEEN = 8, 0
@@ -65,11 +66,11 @@ def test_a_program_stops_leading_beside_a_frozen_daemon(cluster: SystemCluster) 
         cluster.mark("daemon frozen")
         with ExitStack() as frozen:
             for pid in (cluster.guardian_pid(run.leader), cluster.node_pid(run.leader)):
-                process = os.pidfd_open(pid)
+                process = libc.pidfd_open(pid)
                 frozen.callback(os.close, process)
                 frozen.enter_context(suppress(ProcessLookupError))
-                frozen.callback(signal.pidfd_send_signal, process, signal.SIGCONT)
-                signal.pidfd_send_signal(process, signal.SIGSTOP)
+                frozen.callback(libc.pidfd_send_signal, process, signal.SIGCONT)
+                libc.pidfd_send_signal(process, signal.SIGSTOP)
             until(cluster, "another program leads", lambda: any(standbys))
             expect_safe(not old, "two programs lead")
             assert max(lease.epoch() or 0 for lease in standbys) > epoch

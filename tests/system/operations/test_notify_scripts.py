@@ -13,6 +13,7 @@ from tests.system.operator_actions import quorumdog, switch_over
 from watchdog.cli.demo.lab import VIP
 from watchdog.cli.demo.scenario import RunningNode
 from watchdog.guardian.programs import processes
+from watchdog.system import libc
 
 PRIORITIES = {"alpha": 110, "beta": 100}
 COMMANDS = {
@@ -210,7 +211,7 @@ def test_the_last_state_is_right_after_every_fault_and_daemons_survive(cgroups):
         assert reload(table.replace("/record", "/missing")) != 0
         assert reload(table) == 0
         expect("MASTER")
-        daemon = os.pidfd_open(int((home / "daemon").read_text()))
+        daemon = libc.pidfd_open(int((home / "daemon").read_text()))
         assert reload(table.replace("60s", "59s")) == 0
         os.kill(cluster.helper_pid(name, b"watchdog.scripts"), signal.SIGKILL)
         expect("MASTER")
@@ -243,11 +244,11 @@ def test_the_last_state_is_right_after_every_fault_and_daemons_survive(cgroups):
 
         assert not processes.has_exited(daemon)
         (home / "daemon").write_text("")
-        signal.pidfd_send_signal(daemon, signal.SIGKILL)
+        libc.pidfd_send_signal(daemon, signal.SIGKILL)
         os.close(daemon)
         cluster.start(name)
         expect("BACKUP")
-        runner = os.pidfd_open(cluster.helper_pid(name, b"watchdog.scripts"))
+        runner = libc.pidfd_open(cluster.helper_pid(name, b"watchdog.scripts"))
         assert reload("") == 0
         cluster.wait("the runner exits", lambda: processes.has_exited(runner), 30)
         os.close(runner)

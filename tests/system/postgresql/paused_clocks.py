@@ -43,7 +43,7 @@ def main():
     from watchdog.guardian.main import run
 
     def become_guardian(plan):
-        descriptor = os.memfd_create("plan", 0)
+        descriptor = libc.memfd_create("plan", 0)
         os.write(descriptor, json.dumps(plan).encode())
         os.lseek(descriptor, 0, os.SEEK_SET)
         sys.exit(run(descriptor, [sys.executable, "-I", THIS, file, NODE]))

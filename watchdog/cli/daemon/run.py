@@ -28,7 +28,7 @@ from watchdog.config.local.files import secret_files
 from watchdog.config.local.firewall import inspect_firewall
 from watchdog.guardian import directories
 from watchdog.scripts.inspection import inspect_programs
-from watchdog.system import file_checks, private_file, slow_start
+from watchdog.system import file_checks, libc, private_file, slow_start
 from watchdog.system.file_checks import stamps_of
 
 EXIT_REFUSED: Final = 2
@@ -151,7 +151,7 @@ def store_addresses(plan: Mapping[str, Any]) -> Report | None:
 
 def become_guardian(plan: Mapping[str, Any]) -> NoReturn:
     """Execute the daemon's privileged main process, passing it the configuration in a memfd."""
-    descriptor = os.memfd_create("quorumdog-plan", 0)
+    descriptor = libc.memfd_create("quorumdog-plan", 0)
     os.write(descriptor, json.dumps(plan).encode())
     os.lseek(descriptor, 0, os.SEEK_SET)
     sys.stderr.flush()

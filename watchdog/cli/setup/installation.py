@@ -10,14 +10,14 @@ import sys
 from typing import Final
 
 from watchdog.cli.common.local import fail
+from watchdog.system import libc
 
 EXIT_REFUSED: Final = 2
 PARTS: Final = ("guardian", "shell", "core", "wire")
 REQUIRED: Final = {
-    "os": ("memfd_create", "pidfd_open", "eventfd", "splice", "P_PIDFD", "MFD_ALLOW_SEALING"),
-    "signal": ("pidfd_send_signal",),
-    "fcntl": ("F_ADD_SEALS", "F_SETPIPE_SZ"),
-    "socket": ("AF_NETLINK", "AF_PACKET", "TCP_NOTSENT_LOWAT", "TCP_USER_TIMEOUT"),
+    "os": ("eventfd", "splice"),
+    "fcntl": ("F_SETPIPE_SZ",),
+    "socket": ("AF_NETLINK", "AF_PACKET", "TCP_USER_TIMEOUT"),
     "select": ("epoll",),
     "time": ("CLOCK_BOOTTIME",),
 }
@@ -39,9 +39,9 @@ def require_system_calls() -> None:
         fail(EXIT_REFUSED, f"{sys.executable} was built without {names}; {advice}")
     call = "memfd_create"
     try:
-        os.close(os.memfd_create("trial"))
+        os.close(libc.memfd_create("trial"))
         call = "pidfd_open"
-        os.close(os.pidfd_open(os.getpid()))
+        os.close(libc.pidfd_open(os.getpid()))
     except OSError as error:
         advice = "use a newer kernel and systemd, or allow it in a container's seccomp profile"
         fail(EXIT_REFUSED, f"the system call {call} is unavailable ({error.strerror}); {advice}")

@@ -29,6 +29,7 @@ from watchdog.config.local.files import HOOKS
 from watchdog.config.plan import resolve
 from watchdog.guardian.programs import hook_start, users
 from watchdog.plan.model import Plan, parse_plan
+from watchdog.system import libc
 
 FAILED_CODE: Final = 1
 UMASK: Final = 0o077
@@ -158,7 +159,7 @@ def _with_env_and_timeout(command_line: Sequence[str], environment: Mapping[str,
 
 
 def _set_stdin(event: str) -> None:
-    stdin = os.memfd_create("event", 0)
+    stdin = libc.memfd_create("event", 0)
     os.write(stdin, event.encode() + b"\n")
     os.lseek(stdin, 0, os.SEEK_SET)
     os.dup2(stdin, 0)

@@ -561,7 +561,7 @@ def _misplaced(ranks: list[AddressRank], ours: set[bytes], lifetime_s: int) -> s
 
 
 def _explain(vip: VipPlan, error: OSError) -> str:
-    # if_nametoindex raises an error without a text, and "ENODEV" or "ENXIO" helps no operator.
+    # Before Python 3.15, if_nametoindex sets no errno. "ENODEV" or "ENXIO" helps no operator.
     what = error.strerror or os.strerror(error.errno or 0)
     if error.errno == errno.EEXIST:
         what = "the address is already there; remove it (`ip addr del`) or what puts it there"

@@ -37,20 +37,20 @@ from watchdog.guardian import scheduling
 from watchdog.guardian.loop import EventLoop
 from watchdog.guardian.programs import processes, spawning, users
 from watchdog.plan.feed import DRY_RUN, KEY_SAVED, PACKET, RELOAD, TAKEN
-from watchdog.system import capabilities
+from watchdog.system import capabilities, libc
 from watchdog.system.postgresql_group import server_group
 
-SEALS: Final = fcntl.F_SEAL_WRITE | fcntl.F_SEAL_GROW | fcntl.F_SEAL_SHRINK | fcntl.F_SEAL_SEAL
+SEALS: Final = libc.F_SEAL_WRITE | libc.F_SEAL_GROW | libc.F_SEAL_SHRINK | libc.F_SEAL_SEAL
 
 
 def sealed(name: str, data: bytes) -> int:
     """Return a sealed, close-on-exec memfd that contains `data`."""
-    memory = os.memfd_create(name, os.MFD_CLOEXEC | os.MFD_ALLOW_SEALING)
+    memory = libc.memfd_create(name, libc.MFD_CLOEXEC | libc.MFD_ALLOW_SEALING)
     os.fchmod(memory, 0o400)  # by default, any user may open it again through /proc/PID/fd
     rest = memoryview(data)
     while rest:
         rest = rest[os.write(memory, rest) :]
-    fcntl.fcntl(memory, fcntl.F_ADD_SEALS, SEALS)
+    fcntl.fcntl(memory, libc.F_ADD_SEALS, SEALS)
     os.lseek(memory, 0, os.SEEK_SET)
     return memory
 
@@ -198,7 +198,7 @@ class NodeProcess:
             theirs.close()
         self._socket = ours
         ours.setblocking(False)
-        self.pidfd = os.pidfd_open(self.pid)
+        self.pidfd = libc.pidfd_open(self.pid)
         self._class_due = scheduling_class
         is_later = scheduling.apply_to_starting_node(self.pid, scheduling_class)
         self.scheduling_error = "" if is_later else self.apply_class()
@@ -235,7 +235,7 @@ class NodeProcess:
     def signal(self, number: signal.Signals) -> None:
         self.apply_class()  # so that it exits promptly on a busy host, even during start-up
         try:
-            signal.pidfd_send_signal(self.pidfd, number)
+            libc.pidfd_send_signal(self.pidfd, number)
         except ProcessLookupError:
             return
 

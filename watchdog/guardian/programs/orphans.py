@@ -18,7 +18,7 @@ from watchdog.guardian.resources import service_groups
 from watchdog.guardian.rules.policy import Due, policy_of
 from watchdog.observation import unreadable
 from watchdog.plan.model import Plan
-from watchdog.system import procfs
+from watchdog.system import libc, procfs
 from watchdog.timing import clock
 from watchdog.timing.instant import SECOND
 
@@ -111,13 +111,13 @@ def kill_marked(mark: int, inherited: int = 0, spared: int = 0) -> list[int]:
 def _kill_marked(pid: int, mark: int) -> bool:
     """SIGKILL `pid` if it is tagged with `mark`. Return False if it is untagged or has exited."""
     try:
-        fd = os.pidfd_open(pid)
+        fd = libc.pidfd_open(pid)
     except OSError:
         return False
     try:
         if processes.has_exited(fd) or not processes.is_marked(pid, mark):
             return False
-        signal.pidfd_send_signal(fd, signal.SIGKILL)
+        libc.pidfd_send_signal(fd, signal.SIGKILL)
     except OSError:
         return False
     finally:

@@ -28,7 +28,7 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from watchdog.guardian import scheduling
-from watchdog.system import procfs
+from watchdog.system import libc, procfs
 from watchdog.timing import clock
 
 # --- marks
@@ -54,7 +54,8 @@ def set_new_mark() -> int:
 
 
 def own_mark() -> int:
-    return max(0, resource.getrlimit(RLIMIT_LOCKS)[1])
+    _, hard = resource.getrlimit(RLIMIT_LOCKS)
+    return 0 if hard == resource.RLIM_INFINITY else hard
 
 
 def mark_in(limits: bytes) -> int:
@@ -128,7 +129,7 @@ def kill_cgroup(path: str, dir_fd: int | None = None) -> None:
 def open_pidfd(pid: int, start: int) -> int:
     """Return a pidfd of the process with this pid and start time; -1 if gone. Raises OSError."""
     try:
-        fd = os.pidfd_open(pid)
+        fd = libc.pidfd_open(pid)
     except OSError as error:
         if error.errno in (*procfs.GONE, errno.EINVAL):  # the latter: a thread has the pid now
             return -1
@@ -147,7 +148,7 @@ def kill(pid: int, start: int) -> bool:
     with contextlib.suppress(OSError):
         if (fd := open_pidfd(pid, start)) >= 0:
             try:
-                signal.pidfd_send_signal(fd, signal.SIGKILL)
+                libc.pidfd_send_signal(fd, signal.SIGKILL)
             finally:
                 os.close(fd)
             return True

@@ -186,7 +186,7 @@ def _read_until_exit(pid: int, pipes: tuple[int, int], permit: Permit) -> dict[i
 
     EOF never arrives, because this process also has the write ends.
     """
-    output, exited = dict.fromkeys(pipes, b""), os.pidfd_open(pid)
+    output, exited = dict.fromkeys(pipes, b""), libc.pidfd_open(pid)
     while True:
         has_exited = exited in select.select([0, exited, *pipes], [], [], permit.left_s())[0]
         for fd in select.select(pipes, [], [], 0)[0]:

@@ -27,6 +27,7 @@ from watchdog.guardian.rules.policy import Claim, Due
 from watchdog.plan.codec import encode
 from watchdog.plan.model import EXTERNALS_MAX, ExternalPlan, NodePlan, Plan
 from watchdog.providers.protocol import FAILURES, Action, Answer, Request, State, parse_answer
+from watchdog.system import libc
 from watchdog.timing import clock
 from watchdog.timing.instant import MS, SECOND
 
@@ -64,7 +65,7 @@ class ProviderCall:
         )
         job = {"EXTERNAL": json.dumps(encode(external)), "REQUEST": request.encoded()}
         with contextlib.ExitStack() as opened:
-            self._output = os.memfd_create("answer", os.MFD_CLOEXEC)
+            self._output = libc.memfd_create("answer", libc.MFD_CLOEXEC)
             opened.callback(os.close, self._output)
             stdin, self._leases = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
             opened.callback(os.close, stdin)

@@ -23,6 +23,7 @@ from typing import Any, Final
 from watchdog.guardian import scheduling
 from watchdog.guardian.programs import processes
 from watchdog.system import libc
+from watchdog.system.spawn import posix_spawn
 
 
 def spawn(
@@ -44,7 +45,7 @@ def spawn(
         begin: dict[str, Any] = {"setsid": True} if is_leader else {"setpgroup": 0}
         if is_inherited:
             begin["scheduler"] = (os.SCHED_RR, param)
-        pid = os.posix_spawn(
+        pid = posix_spawn(
             argv[0],
             argv,
             environment,

@@ -34,6 +34,7 @@ from watchdog.guardian.rules.policy import Due
 from watchdog.plan import feed as plan_feed
 from watchdog.plan.feed import FileFindings
 from watchdog.plan.model import PLAN_SIZE_MAX, NodePlan, Plan, parse_plan
+from watchdog.system import libc
 from watchdog.system.file_checks import stamps_of
 from watchdog.timing import clock
 from watchdog.timing.instant import SECOND
@@ -140,7 +141,7 @@ class FileChecker:
             return
         report = -1
         try:
-            report = os.memfd_create("restart-check")
+            report = libc.memfd_create("restart-check")
             pid = children.spawn(
                 [*CHECKER], {CHECKER_PLAN_FD: plan_fd, CHECKER_REPORT_FD: report}, os.environ
             )
@@ -354,7 +355,7 @@ class ReloadCoordinator:
         results: dict[int, int] = {}
         try:
             for number in (NEXT_FD, REPORT_FD):
-                results[number] = os.memfd_create("reload")
+                results[number] = libc.memfd_create("reload")
             inherited = {PLAN_FD: self._sealed.whole, **results}
             argv = [*READER, run.by]
             self._spawn(run, argv, inherited, lambda code: self._on_read(run, code, results))

@@ -284,7 +284,7 @@ class ProcessKiller:
         try:
             # Kill the postmaster first: unlike cgroup.kill, that needs no contended kernel lock.
             if is_alive:
-                signal.pidfd_send_signal(self._pidfd, signal.SIGKILL)
+                libc.pidfd_send_signal(self._pidfd, signal.SIGKILL)
             processes.kill_cgroup(".", directory)
         except OSError:
             self._kill_tree(is_alive=is_alive)
@@ -308,7 +308,7 @@ class ProcessKiller:
         """Kill a server that has no cgroup: each backend's process group, then the postmaster."""
         if is_alive:
             with contextlib.suppress(ProcessLookupError):  # it may exit at any moment
-                signal.pidfd_send_signal(self._pidfd, signal.SIGSTOP)
+                libc.pidfd_send_signal(self._pidfd, signal.SIGSTOP)
                 try:
                     # A stopped parent cannot reap its children, so their pids cannot be reused.
                     for child in procfs.checked_children(self._server.pid):
@@ -316,7 +316,7 @@ class ProcessKiller:
                             with contextlib.suppress(ProcessLookupError):
                                 kill(child, signal.SIGKILL)
                 finally:
-                    signal.pidfd_send_signal(self._pidfd, signal.SIGKILL)
+                    libc.pidfd_send_signal(self._pidfd, signal.SIGKILL)
             return
         for pid, start in self._search():
             processes.kill(pid, start)

@@ -184,7 +184,7 @@ async def output_of(*argv: str) -> str:
 
 async def wait_for_exit(pid: int) -> None:
     try:
-        descriptor = os.pidfd_open(pid)
+        descriptor = libc.pidfd_open(pid)
     except OSError:
         return
     loop, exited = asyncio.get_running_loop(), asyncio.Event()
@@ -208,7 +208,7 @@ def _has_default_settings() -> bool:
 
 def _start(call: AgentCall, prepare: Callable[[], None] | None, output: int) -> int:
     """Start the command. Without `prepare`, vfork is used, which is several times faster."""
-    with os.fdopen(os.memfd_create("stdin"), "rb") as stdin:
+    with os.fdopen(libc.memfd_create("stdin"), "rb") as stdin:
         os.pwrite(stdin.fileno(), call.stdin, 0)
         pid = popen(
             call.argv,

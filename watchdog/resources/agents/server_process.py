@@ -20,7 +20,7 @@ from watchdog.resources.agents import agent_files, running, server_unit
 from watchdog.resources.agents.calls import ENVIRONMENT, AgentCall, describe_exit, systemctl
 from watchdog.resources.agents.driver import Launch
 from watchdog.resources.agents.systemd import ShownUnit, UnitStatus
-from watchdog.system import procfs
+from watchdog.system import libc, procfs
 
 LAUNCHER: Final = """\
 sh -c 'cat /proc/$$/stat >"$0" && exec "$@"' "$0" "$@" 2>&1 |
@@ -117,7 +117,7 @@ async def while_alive(pid: int) -> AsyncIterator[None]:
     """Cancel the block and raise ProcessLookupError as soon as the process `pid` has exited."""
     if not pid:
         raise ProcessLookupError("its process has exited")
-    loop, descriptor = asyncio.get_running_loop(), os.pidfd_open(pid)
+    loop, descriptor = asyncio.get_running_loop(), libc.pidfd_open(pid)
     limit = asyncio.timeout(None)
 
     def cancel() -> None:

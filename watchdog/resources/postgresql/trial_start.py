@@ -28,7 +28,7 @@ from watchdog.resources.postgresql.postmaster import Postmaster
 from watchdog.resources.postgresql.rules import control_data, forecast, settings
 from watchdog.resources.postgresql.rules.requirements import TLS_PATHS
 from watchdog.resources.postgresql.server_files import Configuration
-from watchdog.system import bounded
+from watchdog.system import bounded, libc
 
 LIMIT_S: Final = 5.0
 COMPUTES_SINCE: Final = 15
@@ -64,7 +64,7 @@ def problems(
     with ExitStack() as stack:
         copies = {}
         for name, content in hidden.items():
-            descriptor = os.memfd_create(name)
+            descriptor = libc.memfd_create(name)
             stack.callback(os.close, descriptor)
             os.fchmod(descriptor, 0o600)
             os.write(descriptor, content)

@@ -28,6 +28,7 @@ from typing import Final, Protocol, cast
 from watchdog.core.messages import Beacon, Grant, Hello, Message
 from watchdog.shell.transport.identity import ALPN, Identity, WrongNameError
 from watchdog.shell.transport.refusals import RefusalKind
+from watchdog.system import libc
 from watchdog.wire import codec
 from watchdog.wire.codec import ProtocolError
 
@@ -300,7 +301,7 @@ def set_options(sock: socket.socket, user_timeout_ms: int) -> None:
     """
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, user_timeout_ms)
-    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, UNSENT_SIZE_MAX)
+    sock.setsockopt(socket.IPPROTO_TCP, libc.TCP_NOTSENT_LOWAT, UNSENT_SIZE_MAX)
 
 
 class Connection(asyncio.BufferedProtocol):

@@ -29,7 +29,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from watchdog.plan.model import PkiPlan, Plan
 from watchdog.shell.transport.trial_handshake import trial_handshake
-from watchdog.system import bounded
+from watchdog.system import bounded, libc
 from watchdog.wire import seal
 
 
@@ -382,7 +382,7 @@ def _context(ca_pem: str, chain: Secret, *, server: bool) -> ssl.SSLContext:
 
 def _load_chain(context: ssl.SSLContext, chain: Secret) -> None:
     """Load the certificate and key through a memfd, because OpenSSL only accepts a file name."""
-    descriptor = os.memfd_create("", os.MFD_CLOEXEC)
+    descriptor = libc.memfd_create("", libc.MFD_CLOEXEC)
     try:
         os.write(descriptor, chain.reveal())
         # Without a password argument OpenSSL could ask for one at the terminal.

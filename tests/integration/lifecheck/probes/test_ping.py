@@ -147,5 +147,5 @@ def test_a_missing_interface_is_a_send_error() -> None:
     """It may be created later, so the probe must exist already."""
     with socket.socket(socket.AF_INET6, socket.SOCK_RAW, socket.IPPROTO_ICMPV6) as line:
         echoes = EchoSocket(6, line, raw=True)
-        with pytest.raises(OSError, match="interface"):
+        with pytest.raises(OSError, match=r"no interface|No such device"):
             echoes.send(1, bytes(16), "fe80::1%nothing")

@@ -11,6 +11,7 @@ from harness.process_lab import ACCELERATED, prefix, sleeper, state, title, unti
 from lifecheck.processes import counter
 from lifecheck.processes.accelerators import PROCESS_CONNECTOR
 from lifecheck.processes.counter import describe_exit, reaped_status, zombie_status
+from watchdog.system import libc
 
 
 @pytest.mark.parametrize(
@@ -18,7 +19,7 @@ from lifecheck.processes.counter import describe_exit, reaped_status, zombie_sta
 )
 def test_proc_has_a_non_zero_status_until_the_process_is_reaped(command, how):
     child = subprocess.Popen(["/bin/sh", "-c", f"read go; {command}"], stdin=subprocess.PIPE)
-    fd = os.pidfd_open(child.pid)
+    fd = libc.pidfd_open(child.pid)
     assert (reaped_status(fd), zombie_status(child.pid, fd)) == (None, None)
     child.stdin.close()
     os.waitid(os.P_PID, child.pid, os.WEXITED | os.WNOWAIT)

@@ -16,6 +16,7 @@ from lifecheck.processes.counter import (
     raise_limit,
     track,
 )
+from watchdog.system import libc
 
 HERE = frozenset({0})
 
@@ -83,7 +84,7 @@ def test_without_descriptors_a_process_is_tracked_without_a_pidfd(
     def refuse(pid: int) -> int:
         raise OSError(24, "Too many open files")
 
-    monkeypatch.setattr(os, "pidfd_open", refuse)
+    monkeypatch.setattr(libc, "pidfd_open", refuse)
     process = track(os.getpid(), lambda _: HERE)
     assert process is not None
     assert process.fd == NO_PIDFD
@@ -116,7 +117,7 @@ def test_counts_follow_every_change_of_a_process(table: TrackedProcesses) -> Non
 def test_beyond_its_limit_the_table_closes_pidfds(table: TrackedProcesses) -> None:
     """Other parts of lifecheck need some, too."""
     table.fds_max = 0
-    fd = os.pidfd_open(os.getpid())
+    fd = libc.pidfd_open(os.getpid())
     process = TrackedProcess(os.getpid(), fd, HERE)
     table.add(process)
     assert process.fd == NO_PIDFD

@@ -10,6 +10,7 @@ from typing import Final
 import pytest
 
 from watchdog.child.startup import read, refuse
+from watchdog.system import libc
 
 PARENT: Final = """
 import os, subprocess, sys
@@ -37,7 +38,7 @@ def test_a_child_dies_with_its_guardian() -> None:
         [sys.executable, "-c", PARENT], stdin=subprocess.PIPE, stdout=subprocess.PIPE
     ) as parent:
         assert parent.stdout is not None
-        pidfd = os.pidfd_open(int(parent.stdout.readline()))
+        pidfd = libc.pidfd_open(int(parent.stdout.readline()))
         parent.send_signal(signal.SIGKILL)
         end = select.poll()
         end.register(pidfd, select.POLLIN)
@@ -64,7 +65,7 @@ def test_other_processes_of_the_user_cannot_inspect_an_undumpable_one() -> None:
 
 def test_an_inherited_file_is_read_from_its_beginning() -> None:
     """Another process may have moved the shared offset."""
-    memory = os.memfd_create("plan")
+    memory = libc.memfd_create("plan")
     os.write(memory, b"{}")
     assert read(memory, 100) == b"{}"
     with pytest.raises(OSError, match="Bad file descriptor"):

@@ -5,6 +5,7 @@ import subprocess
 import sys
 
 from watchdog.guardian.programs import processes
+from watchdog.system import libc
 
 RUNNER = """
 import asyncio, sys, types
@@ -26,7 +27,7 @@ def test_a_hung_command_does_not_outlive_a_killed_runner_even_if_it_ignores_sigt
     os.mkfifo(fifo := tmp_path / "pid")
     argv = [sys.executable, "-c", RUNNER, f"trap '' TERM; sleep 60 & echo $! >'{fifo}'; wait"]
     with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) as runner:
-        hung = os.pidfd_open(int(fifo.read_text()))
+        hung = libc.pidfd_open(int(fifo.read_text()))
         runner.stdin.write(b"\n")
         runner.stdout.readline()  # the runner is back in its event loop
         runner.kill()

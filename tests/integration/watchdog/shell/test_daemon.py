@@ -33,6 +33,7 @@ from watchdog.shell.daemon import NodeDaemon, NodeInputs, NodeStartError
 from watchdog.shell.state_file import StateFileError
 from watchdog.shell.transport.identity import Secret
 from watchdog.shell.transport.sockets import ListenError
+from watchdog.system import libc
 from watchdog.timing.instant import MS
 
 KEY = Secret(bytes(range(32)))
@@ -313,7 +314,7 @@ def test_a_guardian_of_another_version_is_refused() -> None:
     """After an upgrade the old guardian still runs, and would read our packets wrongly."""
     with contextlib.ExitStack() as open_files:
         document = plan_json("alpha", ["alpha"], 9000) | {"packets": 1}
-        fds = {"plan": os.memfd_create("plan"), "key": os.memfd_create("key")}
+        fds = {"plan": libc.memfd_create("plan"), "key": libc.memfd_create("key")}
         os.write(fds["plan"], json.dumps(document).encode())
         ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         fds["guard"] = theirs.detach()

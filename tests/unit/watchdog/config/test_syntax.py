@@ -3,6 +3,7 @@
 The causes of syntax errors, explained for the person who typed the text.
 """
 
+import sys
 import tomllib
 
 import pytest
@@ -109,8 +110,6 @@ CAUSES = [
     ('[vip "db"]', "a table name with spaces or quotes", "[vip.db]"),
     ("[vip db]", "a table name with spaces or quotes", "[vip.db]"),
     ("[vip.db\nx = 1", "without its closing bracket", "write ]"),
-    ("b = {\n x = 1,\n y = 2\n}", "an inline table { } of several lines", "on one line"),
-    ("b = { x = 1, }", "a comma before }", "remove the comma"),
     ("name = shop", "a string without quotes", "in double quotes"),
     ("address = 10.0.0.1 # here", "a string without quotes", "in double quotes"),
     ("every = 2s", "a string without quotes", "in double quotes"),
@@ -148,7 +147,6 @@ CAUSES = [
     ("* x = 1", "a leading bullet, quote marker", "remove it"),
     ('a = { x = 10.0.0.1", y = 3 }', "a quote at one end only", "at both ends"),
     ('a = { x = "10.0.0.1, y = 3 }', "a quote at one end only", "at both ends"),
-    ("b = { x = 1, # one\n y = 2 }", "an inline table { } of several lines", "on one line"),
     ("EOF", "a single word", "or remove the line"),
     ("name = {{ cluster }}", "a template placeholder", "filled in first"),
     ("x = \"fast'", "without its closing quote", "at both ends"),
@@ -165,6 +163,21 @@ CAUSES = [
     ("[a]\nb = { x = 1 }\n[a.b]", "`a.b` is already defined in line 2", "another name"),
     ("a = { x = 1, x = 2 }", "Duplicate inline table key 'x'", "remove one"),
 ]
+TOML_1_1 = [
+    ("b = {\n x = 1,\n y = 2\n}", "an inline table { } of several lines", "on one line"),
+    ("b = { x = 1, }", "a comma before }", "remove the comma"),
+    ("b = { x = 1, # one\n y = 2 }", "an inline table { } of several lines", "on one line"),
+]
+"""Mistakes only before Python 3.15."""
+if sys.version_info < (3, 15):
+    CAUSES += TOML_1_1
+
+
+@pytest.mark.parametrize("text", [text for text, _, _ in TOML_1_1])
+def test_keys_in_and_after_an_inline_table_of_toml_1_1_get_their_lines(text: str) -> None:
+    found = positions(f"[a]\n{text}\nc = 1\n")
+    assert found.line(("a", "b", "x")) == 2
+    assert found.line(("a", "c")) == 3 + text.count("\n")
 
 
 @pytest.mark.parametrize(("text", "what", "hint"), CAUSES, ids=str)

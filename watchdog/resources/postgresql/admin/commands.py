@@ -172,7 +172,7 @@ def spawn(
     When the `with` block ends, its process group is killed unless the program has exited with 0.
     """
     name = Path(argv[0]).name
-    with os.fdopen(os.memfd_create("out")) as out, os.fdopen(os.memfd_create("err")) as err:
+    with os.fdopen(libc.memfd_create("out")) as out, os.fdopen(libc.memfd_create("err")) as err:
         streams: dict[str, Any] = {"stdin": subprocess.DEVNULL, "stdout": out, "stderr": err}
         streams |= popen_args or {"cwd": "/"}
         try:

@@ -43,7 +43,7 @@ from watchdog.resources.postgresql.rules.streaming import LocalReplication, Memb
 from watchdog.resources.postgresql.rules.task_events import PeersProbed
 from watchdog.resources.postgresql.session import PG_ERRORS, PgSession, alter_system, stored_values
 from watchdog.resources.postgresql.tasks.resting import rest
-from watchdog.system import bounded
+from watchdog.system import bounded, libc
 from watchdog.system.child_process import ChildProcess, popen
 
 # --- addresses and host names. These functions block, so call them in a thread.
@@ -190,7 +190,7 @@ async def _run_client(
     """Return the exit status, output and error message of a program that uses libpq."""
     environment = {"PATH": PATH, "LC_ALL": "C", **_libpq_environment(server), **login.environment}
     cwd = f"/proc/{server.pid}/cwd"  # paths in primary_conninfo may be relative
-    with os.fdopen(os.memfd_create("stderr"), "rb") as errors:
+    with os.fdopen(libc.memfd_create("stderr"), "rb") as errors:
         start = partial(popen, argv, env=environment, cwd=cwd, stderr=errors)
         child = ChildProcess(start, RESULT_MAX)
         try:

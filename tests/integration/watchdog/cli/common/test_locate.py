@@ -10,6 +10,7 @@ import pytest
 
 from watchdog.cli.common import clusters, local
 from watchdog.cli.common.local import LocateError, locate
+from watchdog.system import libc
 
 SOCKET = ".s.PGPOOLWD_CMD.9000"
 DAMAGE = {
@@ -36,7 +37,7 @@ def start(tmp_path, monkeypatch):
             file.write_text(f'[cluster]\nname = "{cluster}"\nrun_dir = "{run_dir}"\n')
             ipc = {"path": str(run_dir / SOCKET), "authkey_file": key_file}
             plan = {"cluster": cluster, "node": node, "node_process": {"ipc": ipc}}
-            fd = os.memfd_create("test")
+            fd = libc.memfd_create("test")
             stack.callback(os.close, fd)
             os.write(fd, json.dumps(plan | {"config_file": str(file)}).encode())
             words = ["-c", "print(flush=True); input()", "-m", "watchdog.guardian", "--plan-fd"]

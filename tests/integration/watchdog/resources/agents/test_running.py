@@ -9,6 +9,7 @@ import pytest
 
 from watchdog.resources.agents.calls import ENVIRONMENT, AgentCall
 from watchdog.resources.agents.running import HEAD_MAX, TAIL_MAX, run
+from watchdog.system import libc
 
 
 def shell(line, timeout_ms=60_000, cgroup=""):
@@ -37,7 +38,7 @@ def test_a_cancelled_call_is_killed_with_its_children(tmp_path) -> None:
         call = AgentCall(("sh", "-c", f"sleep 600 & echo $! >{fifo}; wait"), ENVIRONMENT, 60_000)
         async with asyncio.TaskGroup() as group:
             task = group.create_task(run(call))
-            pidfd = os.pidfd_open(int(await asyncio.to_thread(fifo.read_text)))
+            pidfd = libc.pidfd_open(int(await asyncio.to_thread(fifo.read_text)))
             task.cancel()
         return pidfd
 

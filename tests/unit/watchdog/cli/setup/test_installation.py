@@ -1,7 +1,6 @@
 """Interpreters, kernels and packages on which the daemon cannot run."""
 
 import errno
-import os
 import subprocess
 import sys
 from pathlib import Path
@@ -11,15 +10,15 @@ import pytest
 import watchdog
 from tests.unit.watchdog.cli.runs import configured, run
 from watchdog.cli.setup.installation import require_package
+from watchdog.system import libc
 
 OLD_PYTHON = """
-import fcntl, os, signal, socket
-del os.memfd_create, os.pidfd_open, os.P_PIDFD, os.MFD_CLOEXEC, os.MFD_ALLOW_SEALING
-del fcntl.F_ADD_SEALS, fcntl.F_SEAL_WRITE, signal.pidfd_send_signal, socket.TCP_NOTSENT_LOWAT
+import fcntl, os
+del os.eventfd, os.splice, fcntl.F_SETPIPE_SZ
 from watchdog.cli.group import main
 main()
 """
-"""Runs the command line without the names that conda-forge's Python 3.13 lacks."""
+"""Runs the command line as on a Python that was built with very old headers."""
 
 
 @pytest.mark.parametrize(
@@ -31,14 +30,14 @@ def test_a_python_without_a_system_call_is_refused_in_one_line(tmp_path, command
     done = subprocess.run(words, capture_output=True, text=True, check=False, timeout=60)
     (line,) = done.stderr.splitlines()
     assert (done.returncode, done.stdout) == (2, "")
-    assert "was built without os.memfd_create, os.pidfd_open and more; install" in line
+    assert "was built without os.eventfd, os.splice and more; install" in line
 
 
 def test_a_kernel_without_a_system_call_is_refused(tmp_path, monkeypatch):
     def missing(_):
         raise OSError(errno.ENOSYS, "Function not implemented")
 
-    monkeypatch.setattr(os, "pidfd_open", missing)
+    monkeypatch.setattr(libc, "pidfd_open", missing)
     result = run("check", "--config", configured(tmp_path))
     assert result.exit_code == 2
     assert "pidfd_open is unavailable (Function not implemented)" in result.stderr
