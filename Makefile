@@ -184,6 +184,8 @@ DOCS_VENV := build/docs-venv
 
 $(DOCS_VENV)/.complete: requirements-docs.lock
 	@sh packaging/prerequisites.sh $(PYTHON) venv
+	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 12) and \
+		"Sphinx needs Python 3.12 or newer. Install one, then: make docs PYTHON=python3.15")'
 	@echo "Setting up $(DOCS_VENV) from $<"
 	@$(PYTHON) -m venv --clear $(DOCS_VENV)
 	@$(DOCS_VENV)/bin/python -m pip install -q --disable-pip-version-check --no-compile --require-hashes -r $<

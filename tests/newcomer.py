@@ -120,12 +120,24 @@ def filtered() -> None:
     os.execvp(sys.argv[1], sys.argv[1:])
 
 
+def search_path() -> str:
+    return os.pathsep.join(
+        one for one in os.get_exec_path() if not re.search("^/root/|/sbin$", one)
+    )
+
+
+def shares_python() -> bool:
+    """Return whether a newcomer's `python3` can use the wheels of this one."""
+    ask = ["python3", "-c", "import sys; print(sys.implementation.cache_tag)"]
+    tag = subprocess.check_output(ask, env={"PATH": search_path()}, text=True)
+    return tag.strip() == sys.implementation.cache_tag
+
+
 def make(newcomer: Newcomer, clone: Path, *arguments: str, variables: Sequence[str] = ()) -> None:
     """Run make in the clone, and pass its output on. Exit unless it ends as it should."""
-    path = [one for one in os.get_exec_path() if not re.search("^/root/|/sbin$", one)]
     environment = {name: text for name, text in os.environ.items() if not name.startswith("MAKE")}
     environment.pop(durations.VARIABLE, None)  # a newcomer may not write that file
-    settings = [f"HOME={clone.parent}", f"PATH={os.pathsep.join(path)}", *variables]
+    settings = [f"HOME={clone.parent}", f"PATH={search_path()}", *variables]
     command = [
         *newcomer.prefix,
         "prlimit",
@@ -196,7 +208,8 @@ def main() -> None:
         git = ["git", "-c", "safe.directory=*", "clone", "--quiet", "--no-hardlinks"]
         subprocess.run([*git, REPOSITORY, clone], check=True, umask=0o077)
         copy_caches(clone)
-        pip_variables = link_wheels(REPOSITORY, Path(home, "wheels.html"))
+        page = Path(home, "wheels.html")
+        pip_variables = link_wheels(REPOSITORY, page) if shares_python() else []
         subprocess.run(["chown", "-R", f"{newcomer.uid}:{newcomer.uid}", home], check=True)
         make(newcomer, clone, "demo", variables=pip_variables)
         make(newcomer, clone, "test", *sys.argv[2:])
