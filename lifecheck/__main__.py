@@ -10,7 +10,6 @@ import gc
 import os
 import socket
 import sys
-import traceback
 from collections.abc import Sequence
 from typing import Final
 
@@ -21,6 +20,7 @@ from lifecheck.runner import CheckRunner, GuardianGoneError
 from watchdog.child.startup import die_with_the_guardian, make_undumpable, read, read_options
 from watchdog.log.events import ErrorEvent
 from watchdog.log.history_sink import HistorySink
+from watchdog.log.tracebacks import traceback_text
 from watchdog.log.writer import LogWriter
 from watchdog.plan.feed import feed_of
 from watchdog.plan.model import PLAN_SIZE_MAX, Plan, parse_plan
@@ -80,7 +80,7 @@ def serve(plan: Plan, options: dict[str, list[int]], log: LogWriter) -> int:
     except* GuardianGoneError as gone:
         event, why, code = "guardian_gone", str(gone.exceptions[0]), EXIT_ERROR
     except* Exception as error:  # noqa: BLE001 a crash is logged before exiting
-        trace = "".join(traceback.format_exception(error))
+        trace = traceback_text(error)
         event, why, code = "crashed", trace[-TRACEBACK_SIZE_MAX:], EXIT_ERROR
     log.error(event, why=why)
     return code

@@ -12,7 +12,6 @@ import contextlib
 import os
 import signal
 import socket
-import traceback
 from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
 
@@ -29,6 +28,7 @@ from watchdog.child.report_codec import encode_report
 from watchdog.child.resource_api import KEEPER, VIEW_EVENT, ElectionView, ResourceManager
 from watchdog.child.startup import make_undumpable, read
 from watchdog.log.history_sink import HistorySink
+from watchdog.log.tracebacks import traceback_text
 from watchdog.log.writer import LogWriter
 from watchdog.plan.feed import PlanUpdate, feed_of
 from watchdog.plan.model import PLAN_SIZE_MAX, IpcPlan, Plan, parse_plan
@@ -211,7 +211,7 @@ def run_manager(
     try:
         asyncio.run(serve())
     except Exception as error:  # noqa: BLE001 a crash is logged, and the process exits
-        why = "".join(traceback.format_exception(error))[-TRACEBACK_SIZE_MAX:]
+        why = traceback_text(error)[-TRACEBACK_SIZE_MAX:]
         log.error("crashed", why=why)  # noqa: TRY400 not the logging module
         return 1
     finally:

@@ -8,7 +8,6 @@ import asyncio
 import contextlib
 import signal
 import socket
-import traceback
 from collections.abc import Callable, Mapping
 from typing import Final
 
@@ -22,6 +21,7 @@ from watchdog.child.packets import (
 from watchdog.child.script_activity import SANDBOXED_SCRIPTS, UNRESTRICTED_SCRIPTS, ScriptActivity
 from watchdog.child.startup import read
 from watchdog.log.history_sink import HistorySink
+from watchdog.log.tracebacks import traceback_text
 from watchdog.log.writer import LogWriter
 from watchdog.plan.feed import PlanFeed, PlanUpdate, feed_of
 from watchdog.plan.model import PLAN_SIZE_MAX, Plan, parse_plan
@@ -156,7 +156,7 @@ def serve(fds: Mapping[str, int], *, is_sandboxed: bool) -> int:
         # Not asyncio.run, which would wait for a thread that hangs on a dead mount.
         asyncio.new_event_loop().run_until_complete(runner.run(feed_of(fds.get("reload"), plan)))
     except Exception as error:  # noqa: BLE001 a crash is logged, and the process exits
-        why = "".join(traceback.format_exception(error))[-TRACEBACK_SIZE_MAX:]
+        why = traceback_text(error)[-TRACEBACK_SIZE_MAX:]
         log.error("crashed", why=why)  # noqa: TRY400 not the logging module
         return 1
     finally:

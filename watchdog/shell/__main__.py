@@ -10,7 +10,6 @@ import asyncio
 import os
 import socket
 import sys
-import traceback
 from typing import Final
 
 from watchdog.child import packets
@@ -24,6 +23,7 @@ from watchdog.child.startup import (
 )
 from watchdog.log.events import ErrorEvent
 from watchdog.log.history_sink import HistorySink
+from watchdog.log.tracebacks import traceback_text
 from watchdog.log.writer import LogWriter
 from watchdog.plan.feed import feed_of
 from watchdog.plan.model import PLAN_SIZE_MAX, parse_plan
@@ -94,7 +94,7 @@ def serve(inputs: NodeInputs, log: LogWriter) -> int:
     except START_ERRORS as error:
         event, why, code = "cannot_start", str(error), EXIT_REFUSED
     except Exception as error:  # noqa: BLE001 top level: log the crash and exit
-        why = "".join(traceback.format_exception(error))[-TRACEBACK_SIZE_MAX:]
+        why = traceback_text(error)[-TRACEBACK_SIZE_MAX:]
         event, code = "crashed", EXIT_FAILED
     log.error(event, why=why)
     return code

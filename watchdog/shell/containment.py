@@ -5,10 +5,10 @@ have the same inputs on all nodes, so a bug in them would end each successor as 
 """
 
 import asyncio
-import traceback
 from collections.abc import Awaitable, Callable
 from typing import Final, ParamSpec
 
+from watchdog.log.tracebacks import traceback_text
 from watchdog.log.writer import LogWriter
 
 RESTART_S: Final = 5.0
@@ -25,19 +25,19 @@ class Containment:
         self.failed_tasks = 0
         """The number of crashed tasks that await a restart, and whose results may be stale."""
 
-    def log_error(self) -> None:
-        """Log the current exception if it is the 1st, 2nd, 4th, 8th and so on."""
+    def log_error(self, error: Exception) -> None:
+        """Log `error` if it is the 1st, 2nd, 4th, 8th and so on."""
         self._errors += 1
         if self._errors.bit_count() == 1:
-            why = traceback.format_exc(limit=-5)
+            why = traceback_text(error, limit=-5)
             self._log.error("status_crashed", why=why, count=self._errors)
 
     def wrap(self, callback: Callable[Parameters, None]) -> Callable[Parameters, None]:
         def contained(*args: Parameters.args, **kwargs: Parameters.kwargs) -> None:
             try:
                 callback(*args, **kwargs)
-            except Exception:  # noqa: BLE001 see the module's docstring
-                self.log_error()
+            except Exception as error:  # noqa: BLE001 see the module's docstring
+                self.log_error(error)
 
         return contained
 
@@ -54,5 +54,5 @@ class Containment:
     async def _attempt(self, task: Callable[[], Awaitable[None]]) -> None:
         try:
             await task()
-        except Exception:  # noqa: BLE001 see the module's docstring
-            self.log_error()
+        except Exception as error:  # noqa: BLE001 see the module's docstring
+            self.log_error(error)

@@ -486,8 +486,8 @@ class NodeDaemon:
                 ),
             )
             return view(self._plan, core, process, move)
-        except Exception:  # noqa: BLE001 a bug in a prediction must not move the VIPs
-            self._containment.log_error()
+        except Exception as error:  # noqa: BLE001 a bug in a prediction must not move the VIPs
+            self._containment.log_error(error)
             return view_after_error(self._plan, core, process, move)
 
     def _core_status(self) -> CoreStatus:

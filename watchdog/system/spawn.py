@@ -41,7 +41,7 @@ def posix_spawn(
     """Start a program like `os.posix_spawn`, except that the signal mask is never inherited."""
     if not argv or not all(name and "=" not in name for name in environment):
         raise ValueError("no arguments, or an illegal environment variable name")
-    variables = [f"{name}={value}" for name, value in environment.items()]
+    variables = ["=".join(variable) for variable in environment.items()]
     with _structure("posix_spawn_file_actions") as actions, _structure("posix_spawnattr") as setup:
         for kind, *arguments in file_actions:
             values = [_encoded(one) if isinstance(one, str) else one for one in arguments]

@@ -8,8 +8,9 @@ import asyncio
 import logging
 import os
 import resource
-import traceback
 from typing import Final
+
+from watchdog.log.tracebacks import traceback_text
 
 if __name__ == "__main__":
     # Importing aiohttp would parse all CA certificates twice, for a client that is not used here.
@@ -56,7 +57,7 @@ def serve(node: NodePlan, log: WebLog, feed: PlanFeed | None) -> int:
     except START_ERRORS as fault:
         event, why, code = "web_cannot_start", str(fault), EXIT_REFUSED
     except Exception as error:  # noqa: BLE001 a crash is logged and ends the process
-        why = "".join(traceback.format_exception(error))[-TRACEBACK_SIZE_MAX:]
+        why = traceback_text(error)[-TRACEBACK_SIZE_MAX:]
         event, code = "web_crashed", EXIT_CRASHED
     log.error(event, why=why)
     return code

@@ -76,9 +76,10 @@ class DiskProbe:
         is_cancelled = threading.Event()
 
         def repeat() -> None:
-            self.probe()
-            while not is_cancelled.wait(INTERVAL_S):
+            while not is_cancelled.is_set():
                 self.probe()
+                # Not `Event.wait`: on some builds of Python, its timeout follows the wall clock.
+                time.sleep(INTERVAL_S)
 
         threading.Thread(target=repeat, daemon=True).start()
         try:

@@ -1,8 +1,10 @@
 """The disk probe tells a hung disk from a busy one."""
 
+import asyncio
 import errno
 import os
 import shutil
+import threading
 from contextlib import chdir
 
 import pytest
@@ -172,3 +174,29 @@ def test_a_standby_without_the_primarys_linked_table_stays_incomplete(data, spac
     DiskProbe(str(data), channel).probe()
     probed(data)
     assert (linked_data.problem(data, os.getpid(), []) is None) == has_link
+
+
+def test_the_probes_continue_after_the_wall_clock_is_set_back(data, monkeypatch):
+    """On some builds of Python, that extends the timeout of every lock."""
+    wait, probes = threading.Event.wait, []
+    monkeypatch.setattr(threading.Event, "wait", lambda event, timeout=None: wait(event))
+    monkeypatch.setattr(disk_probe, "INTERVAL_S", 0.001)
+    probe = DiskProbe(str(data), TaskChannel())
+
+    async def story():
+        loop, repeated = asyncio.get_running_loop(), asyncio.Event()
+
+        def count():
+            probes.append(threading.current_thread())
+            if len(probes) == 2:
+                loop.call_soon_threadsafe(repeated.set)
+
+        monkeypatch.setattr(probe, "probe", count)
+        async with asyncio.timeout(10), asyncio.TaskGroup() as tasks:
+            running = tasks.create_task(probe.run())
+            await repeated.wait()
+            running.cancel()
+
+    asyncio.run(story())
+    probes[0].join(10)
+    assert not probes[0].is_alive()
