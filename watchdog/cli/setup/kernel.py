@@ -29,7 +29,7 @@ from watchdog.config.derived import timing_of
 from watchdog.config.errors import OptionProblem
 from watchdog.config.schema import Config
 from watchdog.config.timing import in_ms
-from watchdog.system import bounded, netlink
+from watchdog.system import bounded, lazy_imports, netlink
 
 CAP_NET_ADMIN: Final = 12
 CAP_NET_RAW: Final = 13
@@ -70,6 +70,7 @@ def become(user: str) -> None:
     entry = pwd.getpwnam(user)
     if entry.pw_uid == os.geteuid():
         return
+    lazy_imports.resolve()
     os.initgroups(user, entry.pw_gid)
     os.setgid(entry.pw_gid)
     os.setuid(entry.pw_uid)

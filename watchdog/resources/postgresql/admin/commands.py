@@ -19,7 +19,7 @@ from typing import Any, Final, TypeVar
 
 from watchdog.observation import UnknownError
 from watchdog.resources.postgresql.admin import permit
-from watchdog.system import access, libc, procfs
+from watchdog.system import access, lazy_imports, libc, procfs
 from watchdog.system.postgresql_group import server_group
 
 PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
@@ -46,6 +46,7 @@ class DataOwner:
         self._groups = os.getgrouplist(entry.pw_name, entry.pw_gid)
         self._home = entry.pw_dir
         self._is_other = os.getuid() == 0 != uid
+        lazy_imports.resolve()
 
     def privileges(self) -> AbstractContextManager[None]:
         """Return a context in which the effective user and groups are those of this owner."""
