@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.staging import installing
+from harness.staging import NOT_UNDER_MAKE, installing
 from tests.conventions.test_docs import LINK
 from tests.support import REPOSITORY
 
@@ -112,7 +112,7 @@ test -e /srv/qd/share/quorumdog/prometheus/quorumdog.dashboard.json
 """
 
 
-def _make(*arguments: str) -> str:
+def _make(*arguments: str, is_offline: bool = True) -> str:
     done = subprocess.run(
         ["make", "-s", *arguments],
         cwd=REPOSITORY,
@@ -120,7 +120,7 @@ def _make(*arguments: str) -> str:
         text=True,
         timeout=SECONDS_MAX,
         check=False,
-        env=installing(),
+        env=installing() if is_offline else NOT_UNDER_MAKE,
     )
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
@@ -260,11 +260,13 @@ def test_the_debian_package_installs_upgrades_and_is_removed(overlay: Path, stag
     ask = ["/usr/bin/python3", "-c", "import sys; print('%d.%d' % sys.version_info[:2])"]
     version = subprocess.run(ask, capture_output=True, text=True, check=True).stdout.strip()
     fetched = stage / f"opt/quorumdog/lib/python{version}/site-packages"
-    libraries = overlay / "libraries"
-    libraries.mkdir()
-    if fetched.exists():
+    options = ["PYTHON=/usr/bin/python3", f"VERSIONS={version}", f"DEB_DIR={overlay / 'upper'}"]
+    if fetched.exists():  # not if the tests run on another version of Python
+        libraries = overlay / "libraries"
+        libraries.mkdir()
         (libraries / version).symlink_to(fetched)
-    _make("deb", f"VERSIONS={version}", f"LIBRARIES={libraries}", f"DEB_DIR={overlay / 'upper'}")
+        options.append(f"LIBRARIES={libraries}")
+    _make("deb", *options, is_offline=fetched.exists())
     (package,) = (overlay / "upper").glob("quorumdog_*.deb")
     assert _on_the_overlay(overlay, PACKAGE.replace("$1", f"/{package.name}")) == [
         "rm -r /opt/quorumdog /usr/local/bin/quorumdog",

@@ -1,7 +1,6 @@
 """One worker with real cgroups and scripts: all that an agent creates ends with the lease."""
 
 import asyncio
-import os
 import signal
 import subprocess
 from collections.abc import Callable
@@ -202,4 +201,4 @@ def test_the_subreaper_reports_a_missing_agent(bench: Bench) -> None:
 def test_a_timeout_kills_the_agent_and_its_children_below_the_subreaper(bench: Bench) -> None:
     lock = bench.directory / "lock"
     assert "timed out" in below_subreaper(bench, ("flock", str(lock), "sleep", "600"), 300).error
-    wait(lambda: os.spawnlp(os.P_WAIT, "flock", "flock", "-n", str(lock), "true") == 0)
+    wait(lambda: subprocess.call(["flock", "-n", lock, "true"]) == 0)
