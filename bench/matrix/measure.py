@@ -9,6 +9,7 @@ import time
 from concurrent.futures import ProcessPoolExecutor
 from contextlib import ExitStack, suppress
 from functools import partial
+from multiprocessing import get_context
 from pathlib import Path
 from typing import Final
 
@@ -75,7 +76,7 @@ def run(chosen: argparse.Namespace) -> int:
     interrupt = lab.Interrupt()  # Ctrl-C also reaches the workers, which must undo their faults
     try:
         if chosen.jobs > 1:
-            with ProcessPoolExecutor(chosen.jobs, initializer=_catch_signals) as pool:
+            with ProcessPoolExecutor(chosen.jobs, get_context("fork"), _catch_signals) as pool:
                 failures = sum(pool.map(partial(_in_worker, work), chosen.rows))
         else:
             failures = sum(work(row, interrupt) for row in chosen.rows)

@@ -12,6 +12,7 @@ from collections import deque
 from collections.abc import Iterator, Sequence
 from concurrent.futures import Future, ProcessPoolExecutor
 from functools import partial
+from multiprocessing import get_context
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -76,7 +77,7 @@ def _all(options: argparse.Namespace) -> int:
     faults, weak = [], []
     for name in names:
         tallies[name].faults += _replayed(name)
-    with ProcessPoolExecutor(options.jobs, initializer=_confine) as pool:
+    with ProcessPoolExecutor(options.jobs, get_context("fork"), _confine) as pool:
         parts = [part for name in names for part in _parts(name, options)]
         left = {name: sum(part.target == name for part in parts) for name in names}
         run = partial(_run, seed=options.seed, until=until)
