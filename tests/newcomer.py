@@ -137,6 +137,7 @@ def make(newcomer: Newcomer, clone: Path, *arguments: str, variables: Sequence[s
     """Run make in the clone, and pass its output on. Exit unless it ends as it should."""
     environment = {name: text for name, text in os.environ.items() if not name.startswith("MAKE")}
     environment.pop(durations.VARIABLE, None)  # a newcomer may not write that file
+    environment.pop("PYTHON", None)  # a newcomer has the `python3` of the PATH
     settings = [f"HOME={clone.parent}", f"PATH={search_path()}", *variables]
     command = [
         *newcomer.prefix,
