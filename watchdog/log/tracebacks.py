@@ -3,13 +3,17 @@
 import traceback
 
 
-def traceback_text(error: BaseException, limit: int | None = None) -> str:
-    """Return the usual traceback. Python imports modules for it, so there is a plain fallback."""
+def traceback_text(error: BaseException, last: int = 0) -> str:
+    """Return the traceback, with only the `last` frames if that is not 0.
+
+    Python imports modules to format it. If that fails, there are no source lines and no causes.
+    """
     try:
-        return "".join(traceback.format_exception(error, limit=limit))
+        return "".join(traceback.format_exception(error, limit=-last or None))
     except (OSError, ImportError):
-        frames = (
+        frames = [
             f'  File "{frame.f_code.co_filename}", line {line}, in {frame.f_code.co_name}\n'
             for frame, line in traceback.walk_tb(error.__traceback__)
-        )
-        return f"{''.join(frames)}{error!r}\n"
+        ]
+        text = repr(error.exceptions) if isinstance(error, BaseExceptionGroup) else error
+        return f"{''.join(frames[-last:])}{type(error).__name__}: {text}\n"

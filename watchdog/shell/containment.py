@@ -29,7 +29,7 @@ class Containment:
         """Log `error` if it is the 1st, 2nd, 4th, 8th and so on."""
         self._errors += 1
         if self._errors.bit_count() == 1:
-            why = traceback_text(error, limit=-5)
+            why = traceback_text(error, last=5)
             self._log.error("status_crashed", why=why, count=self._errors)
 
     def wrap(self, callback: Callable[Parameters, None]) -> Callable[Parameters, None]:

@@ -9,11 +9,11 @@ import types
 from typing import Final
 
 LEFT_LAZY: Final = ("site", "concurrent.futures")
-"""These defer large modules for features that are not used here."""
+"""These defer large modules that no process needs after it has changed its user."""
 
 
 def resolve() -> None:
-    """Resolve the lazy imports of all loaded modules, and of the modules that this loads."""
+    """Resolve the lazy imports of loaded modules other than `LEFT_LAZY`, recursively."""
     lazy_type = getattr(types, "LazyImportType", None)
     done = set(LEFT_LAZY)
     while lazy_type and (names := sys.modules.keys() - done):

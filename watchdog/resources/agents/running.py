@@ -126,7 +126,7 @@ def _has_children() -> bool:
 
 
 def _close_all_but(descriptor: int) -> None:
-    """Stops at the highest open one, because some builds of Python close each number in turn."""
+    # Stop at the highest open descriptor: some builds of Python close each number in turn.
     os.closerange(0, descriptor)
     os.closerange(descriptor + 1, max(map(int, os.listdir("/proc/self/fd"))) + 1)  # noqa: PTH208
 

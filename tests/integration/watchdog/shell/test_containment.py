@@ -26,4 +26,4 @@ def test_an_error_is_logged_even_if_no_file_can_be_opened():
     assert (done.returncode, done.stderr) == (0, "")
     assert done.stdout.startswith("status_crashed")
     assert "in report" in done.stdout
-    assert "Too many open files" in done.stdout
+    assert "Too many open files: '/dev/null'" in done.stdout
