@@ -4,11 +4,11 @@ import subprocess
 import sys
 
 JOB = """
-import contextlib, os, sys
+import contextlib, sys
 from pathlib import Path
 from watchdog.resources.postgresql.admin.commands import DataOwner
 
-DataOwner(os.getuid())
+DataOwner(0)
 sys.path.clear()
 contextlib.ContextDecorator()(len)
 print(*(file.name for file in Path().glob("*/*")), "name".encode("idna").decode())
