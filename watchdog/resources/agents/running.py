@@ -126,9 +126,12 @@ def _has_children() -> bool:
 
 
 def _close_all_but(descriptor: int) -> None:
-    # Stop at the highest open descriptor: some builds of Python close each number in turn.
     os.closerange(0, descriptor)
-    os.closerange(descriptor + 1, max(map(int, os.listdir("/proc/self/fd"))) + 1)  # noqa: PTH208
+    end = os.sysconf("SC_OPEN_MAX")
+    # Stop at the highest open descriptor: some builds of Python close each number in turn.
+    with contextlib.suppress(OSError):
+        end = max(map(int, os.listdir("/proc/self/fd"))) + 1  # noqa: PTH208
+    os.closerange(descriptor + 1, end)
 
 
 # --- running a command

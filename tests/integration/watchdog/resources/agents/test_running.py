@@ -4,6 +4,8 @@ import asyncio
 import os
 import select
 import signal
+import subprocess
+import sys
 
 import pytest
 
@@ -68,3 +70,26 @@ def test_a_monitor_does_not_inherit_an_ignored_signal(disposition) -> None:
         assert asyncio.run(run(call)).code == -signal.SIGHUP
     finally:
         signal.signal(signal.SIGHUP, before)
+
+
+CLOSE = """
+import os
+from watchdog.resources.agents import running
+
+def refuse(path):
+    raise OSError(23, "Too many open files in system")
+
+for number in (40, 41, 900):
+    os.dup2(0, number)
+listdir = os.listdir
+os.listdir = {listdir}
+running._close_all_but(41)
+os._exit(0 if set(listdir("/proc/self/fd")) == {{"0", "41"}} else 1)  # 0 is the listing's
+"""
+
+
+@pytest.mark.parametrize("listdir", ["listdir", "refuse"])
+def test_a_subreaper_closes_all_other_descriptors_even_if_it_cannot_list_them(listdir) -> None:
+    """If it exited instead, nothing would kill the agent at its timeout."""
+    argv = [sys.executable, "-c", CLOSE.format(listdir=listdir)]
+    assert subprocess.call(argv, stdin=subprocess.DEVNULL, timeout=60) == 0
