@@ -27,7 +27,7 @@ def restart_in_german(data):
 
 
 @pytest.mark.postgresql_short  # the names of the server's functions can change with its version
-def test_a_refusal_is_explained_by_its_sqlstate(make_servers):
+def test_a_refusal_is_explained_by_its_sqlstate(make_servers, monkeypatch):
     servers = make_servers("lc_messages = 'C.UTF-8'")
     servers.ask("a", ROLES)
     instance = Instance(servers.data("a"))
@@ -53,6 +53,7 @@ def test_a_refusal_is_explained_by_its_sqlstate(make_servers):
                 stack.callback((await PgSession.log_in(server, "postgres")).close)
             return login_failure.rewind_problem("a", user, await failure(user, "database"))
 
+    monkeypatch.setattr("sys.executable", "/link/that/the/keeper/cannot/follow")
     assert "password" in advice("repl", "wrong")
     assert "pg_hba.conf" in advice("stranger")
     assert "REPLICATION" in advice("plain")

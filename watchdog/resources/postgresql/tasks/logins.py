@@ -43,7 +43,7 @@ from watchdog.resources.postgresql.rules.streaming import LocalReplication, Memb
 from watchdog.resources.postgresql.rules.task_events import PeersProbed
 from watchdog.resources.postgresql.session import PG_ERRORS, PgSession, alter_system, stored_values
 from watchdog.resources.postgresql.tasks.resting import rest
-from watchdog.system import bounded, libc
+from watchdog.system import bounded, libc, procfs
 from watchdog.system.child_process import ChildProcess, popen
 
 # --- addresses and host names. These functions block, so call them in a thread.
@@ -177,7 +177,9 @@ async def _sqlstates(server: Postmaster, error: LoginError) -> dict[str, str] | 
     """Return None if the failure could not be reproduced, as when libpq cannot be loaded."""
     try:
         programs = str(_psql_of(server).parent)
-        argv = [sys.executable, "-I", "-S", login_states.__file__, programs, error.target]
+        # `sys.executable` may lead through a directory that the keeper's user cannot enter.
+        python = procfs.exe(os.getpid()) or sys.executable
+        argv = [python, "-I", "-S", login_states.__file__, programs, error.target]
         code, output, _ = await _run_client(server, RemoteLogin(error.options), argv)
     except OSError:
         return None
