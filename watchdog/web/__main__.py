@@ -10,14 +10,13 @@ import os
 import resource
 from typing import Final
 
-from watchdog.log.tracebacks import traceback_text
-
 if __name__ == "__main__":
     # Importing aiohttp would parse all CA certificates twice, for a client that is not used here.
     os.environ["SSL_CERT_FILE"] = os.devnull
 
 from watchdog.child.startup import die_with_the_guardian, make_undumpable, read
 from watchdog.log.events import ErrorEvent
+from watchdog.log.tracebacks import traceback_text
 from watchdog.plan.feed import PlanFeed, feed_of
 from watchdog.plan.model import PLAN_SIZE_MAX, NodePlan, parse_plan
 from watchdog.status import diagnosis  # noqa: F401 a later import could mix two versions

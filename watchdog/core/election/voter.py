@@ -544,7 +544,7 @@ class Voter:
         # already have restored it. A process that has exited cannot return.
         if is_first or tenure.no == GONE_NO:
             self._unrank(tenure)
-        if is_first and release.reason:  # it has led, so a reservation for it has done its job
+        if is_first and release.reason:  # only a leader that resigns gives a reason
             self.cancel_reservation(tenure.node)
         successor = release.successor
         if successor is not None and is_first and self.promise is None:
