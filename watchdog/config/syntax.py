@@ -128,7 +128,7 @@ INLINE_LINES_MAX: Final = 40
 GENERAL: Final = "a line is a [table], a key = value or a # comment, and strings need quotes"
 BY_MESSAGE: Final = {
     "Unclosed array": "write ] after the last value",
-    "Unclosed inline table": "write } after the last value, on the same line",
+    "Unclosed inline table": "write the whole { } on one line, with commas between its values",
     "Illegal character": "remove the invisible character",
     "Duplicate inline table key": "remove one of the two",
 }

@@ -147,6 +147,7 @@ CAUSES = [
     ("* x = 1", "a leading bullet, quote marker", "remove it"),
     ('a = { x = 10.0.0.1", y = 3 }', "a quote at one end only", "at both ends"),
     ('a = { x = "10.0.0.1, y = 3 }', "a quote at one end only", "at both ends"),
+    ("b = {\n x = 1\n y = 2\n}", "inline table", "one line"),
     ("EOF", "a single word", "or remove the line"),
     ("name = {{ cluster }}", "a template placeholder", "filled in first"),
     ("x = \"fast'", "without its closing quote", "at both ends"),
