@@ -113,6 +113,8 @@ class SystemCluster(Hosts):
         guardian, node = self.guardian_pid(name), self.node_pid(name)
         whole = {"both": (guardian, node), "all": (sentinel, guardian, node)}
         parts = {"guardian": (guardian,), "node": (node,), "sentinel": (sentinel,)}
+        # The pid 0 would signal the process group of the tests.
+        assert sentinel or what not in ("sentinel", "all"), f"{name} has no sentinel"
         if what == "all" and number == signal.SIGKILL:
             for pid in whole[what]:  # otherwise one may react to the death of another
                 os.kill(pid, signal.SIGSTOP)
