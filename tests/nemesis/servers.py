@@ -25,6 +25,7 @@ from tests.nemesis.volumes import DatabasesWithVolumes
 from tests.nemesis.writer import CREATE, SELECT, Target, Writer
 from watchdog.cli.demo.lab import VIP, TooLateError, run
 from watchdog.cli.demo.observer import now_ns
+from watchdog.resources.postgresql.rules.settings import SAVED_STANDBY_NAMES, STANDBY_NAMES
 
 TABLE: Final = '[postgresql]\ndata = "{home}/disk/pg"\nfailover = "auto"\n'
 DISK_MIB: Final = 768
@@ -45,6 +46,11 @@ VIP_EVERY_S: Final = 0.02
 ROLE_EVERY_S: Final = 0.05
 OWN_EVERY_S: Final = 0.1
 STREAMING: Final = "SELECT client_addr FROM pg_stat_replication WHERE state = 'streaming'"
+HAS_LOST_LIST: Final = (
+    f"SELECT concat(current_setting('{STANDBY_NAMES}'),"
+    f" current_setting('{SAVED_STANDBY_NAMES}', true)) = ''"
+)
+"""True if the server has no standby list, and none that the end of a fallback would restore."""
 FOLLOWERS: Final = (
     "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming'"
     " AND replay_lsn >= '{position}'"
@@ -200,7 +206,10 @@ class DatabaseWorkload:
         if not self.is_compared:
             return rows.two_primaries(writes, readable.values())
         promise = rows.Durability(0.0 if self.is_synchronous else LOSS_S)
-        return rows.faults(writes, readable, primary, promise)
+        found = rows.faults(writes, readable, primary, promise)
+        if self.is_synchronous and self.databases.try_query(VIP, HAS_LOST_LIST) == "t":
+            found.append(f"ASYNCHRONOUS: {primary} has lost its {STANDBY_NAMES}")
+        return found
 
     def _table(self, name: str) -> rows.Table | None:
         assert self._writer is not None

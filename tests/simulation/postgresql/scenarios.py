@@ -493,6 +493,19 @@ def primary_crashes_right_after_an_edit_of_its_standby_list(world, alpha, beta, 
 
 
 @scenario()
+def standby_without_a_list_is_promoted_after_an_outage_of_all_nodes(world, alpha, beta, gamma):
+    """Its copy of the list is empty, as versions up to 0.5.0 can leave it after a fallback."""
+    for server in (alpha, beta, gamma):
+        server.machine.lose_power()
+    for server in (beta, gamma):
+        server.machine.database, server.need = replace(world.database, standby_count=0), 0
+        server.machine.power_on()
+    world.expect_commits(3 * FAILOVER_NS)
+    if not any(server.accepts_writes and server.standby_names for server in (beta, gamma)):
+        raise Violation(EXPECTATION, "the new primary is asynchronous")
+
+
+@scenario()
 def old_primary_is_started_during_the_promotion(world, alpha, *_):
     """A supervisor or an operator restarts the crashed server before quorumdog does."""
     alpha.kill()

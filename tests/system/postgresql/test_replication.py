@@ -186,6 +186,18 @@ def test_commits_continue_with_standby_names_that_are_not_node_names(pair) -> No
         pair.servers.wait(pair.primary, senders, f"{expected}|sync")
 
 
+@pytest.mark.parametrize(
+    ("running", "configured", "copy"),
+    [("", "b", '"a"'), ('"b"', "", "")],
+    ids=["fallback", "hold of an asynchronous pair"],
+)
+def test_a_standby_does_not_copy_a_temporary_standby_list(pair, running, configured, copy) -> None:
+    pair.set("a", synchronous_standby_names=running)
+    pair.restart("b", synchronous_standby_names="old")
+    show(pair.keepers["b"].channel, primary_list=configured)
+    pair.until_answer("b", "SHOW synchronous_standby_names", copy)
+
+
 def test_a_running_server_gets_missing_replication_settings(pair) -> None:
     """A larger value stays. The limit of version 0.2.0 would invalidate foreign slots."""
     pair.restart("b", cluster_name="15/main", wal_keep_size="4GB", max_slot_wal_keep_size="32MB")

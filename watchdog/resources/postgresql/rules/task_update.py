@@ -22,6 +22,7 @@ def updated_view(old: TaskView, state: KeeperState, *, has_polled: bool) -> Task
     view = state.view
     return old._replace(
         primary=report.primary_node(state),
+        primary_list=view.stored.policy.names if view.stored.policy else None,
         peers={node: payload.published or {} for node, payload in view.payloads.items()},
         is_paused=view.cluster.paused,
         restart_epoch=report.restart_epoch(view) or 0,

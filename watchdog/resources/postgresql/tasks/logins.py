@@ -5,8 +5,9 @@ replication login works. Candidates come from DNS, the password file and the ser
 Each is tried with `psql`, which supports every authentication method that a standby can use.
 
 `LoginProbe` stores each working route, so that following a new primary needs neither DNS nor a test
-login. The login to the primary also fetches `synchronous_standby_names`, which a standby needs when
-it is promoted.
+login. It also copies the primary's `synchronous_standby_names`, which a standby needs when it is
+promoted. The login shows the running value, but that is empty during a fallback, and names the
+standby while a pair holds its commits. So it is used only if the primary's keeper publishes none.
 """
 
 import asyncio
@@ -420,7 +421,8 @@ class LoginProbe:
         replication = self._replication
         infos = replication.info, *replication.peers.values()
         members = [(i.is_up, i.addresses, i.origin, i.options, i.application_name) for i in infos]
-        return replication.channel.view.primary, replication.info.is_streaming, members
+        view = replication.channel.view
+        return view.primary, view.primary_list, replication.info.is_streaming, members
 
     @contextlib.asynccontextmanager
     async def _session(self, server: Postmaster) -> AsyncIterator[PgSession]:
@@ -593,7 +595,8 @@ class LoginProbe:
         is_upstream = node == replication.upstream(local)
         info = replication.peers.get(node, MemberInfo())
         if is_upstream:
-            names = verified.synchronous_names
+            configured = replication.channel.view.primary_list
+            names = verified.synchronous_names if configured is None else configured
             name = conninfo.application_name(local.settings, local.node, names)
             turned = synchronous.turned(names, info.application_name or node, name)
             local = local.storing(local.stored._replace(application_name=name))

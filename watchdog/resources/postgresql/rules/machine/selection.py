@@ -388,9 +388,17 @@ def due_promotion(state: KeeperState) -> Promote | None:
 
 
 def _standby_names(state: KeeperState) -> str | None:
-    """Return the last primary's `synchronous_standby_names`, adapted for the local server."""
-    view, record, policy = state.view, state.standby.seen_leading, state.view.stored.policy
-    if record is None or policy is None or record != view.stored.record:
+    """Return the last primary's `synchronous_standby_names`, adapted for the local server.
+
+    If this process has not seen that primary run, an operator may have edited the local list since,
+    so it stays. But a standby's empty list may be an outdated copy, which would silently turn
+    synchronous replication off.
+    """
+    view, record, policy = state.view, state.view.stored.record, state.view.stored.policy
+    if record is None or policy is None:
+        return None
+    lacks_list = record.node != view.node and policy.names and not view.server.policy.names
+    if record != state.standby.seen_leading and not lacks_list:
         return None
     own = view.server.policy.application_name or view.node
     return synchronous.turned(policy.names, policy.application_name or record.node, own)

@@ -205,6 +205,12 @@ def test_the_tasks_learn_of_a_removed_standby():
     assert shown.removed_standbys == {"c": "s"}
 
 
+@pytest.mark.parametrize(("policy", "names"), [(NEW, NEW.names), (None, None)])
+def test_the_tasks_learn_the_list_that_the_primary_has_published(policy, names):
+    shown = task_update.updated_view(TaskView(), standby(policy=policy), has_polled=True)
+    assert shown.primary_list == names
+
+
 def test_the_files_of_a_crashed_standby_do_not_change_the_primarys_policy():
     state = step(standby(policy=NEW), events.Polled(LOWERED, NOW))
     assert payload.read(report.report_of(state).payload, "b").policy == NEW

@@ -419,7 +419,21 @@ def test_only_the_end_of_the_wal_rules_out_commits_that_did_not_wait(state, is_a
         '"one"',
     ),
     not_from_an_unknown_policy=(successor(), None),
-    not_from_an_unseen_primary=(successor(policy=SYNCHRONOUS, seen_leading=OLDER), None),
+    not_from_an_unseen_primary=(
+        successor(policy=SYNCHRONOUS, seen_leading=OLDER, server={"policy": {"names": "c"}}),
+        None,
+    ),
+    instead_of_an_empty_list=(successor(policy=SYNCHRONOUS, seen_leading=None), 'ANY 1 ("a", c)'),
+    not_from_an_unseen_asynchronous_primary=(
+        successor(policy=CommitPolicy(), seen_leading=None),
+        None,
+    ),
+    not_from_its_own_earlier_run=(
+        elected(
+            policy=SYNCHRONOUS, seen_leading=None, record=OWN, c=answered("c")._replace(record=OWN)
+        ),
+        None,
+    ),
     not_without_a_record=(successor(policy=SYNCHRONOUS, seen_leading=None, record=None), None),
 )
 def test_the_new_primary_inherits_the_synchronous_standbys(state, names):
