@@ -28,7 +28,9 @@ from watchdog.cli.demo.observer import now_ns
 from watchdog.resources.postgresql.rules.settings import SAVED_STANDBY_NAMES, STANDBY_NAMES
 
 TABLE: Final = '[postgresql]\ndata = "{home}/disk/pg"\nfailover = "auto"\n'
-DISK_MIB: Final = 768
+DISK_MIB: Final = 1024
+"""Each promotion copies a WAL segment of 16 MiB, and the clients write too little for PostgreSQL to
+remove one. This is enough for 50 promotions; a cluster of the default run has about 35."""
 REPORT_S: Final = 4.0
 LOSS_S: Final = 2.0
 """Rows that an asynchronous standby may lack: those of this time before the end of a primary. One
