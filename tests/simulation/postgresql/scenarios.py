@@ -505,6 +505,21 @@ def standby_without_a_list_is_promoted_after_an_outage_of_all_nodes(world, alpha
         raise Violation(EXPECTATION, "the new primary is asynchronous")
 
 
+@scenario(standby_count=0)
+def standby_that_has_missed_a_new_list_is_promoted(world, alpha, beta, gamma):
+    """Only gamma has stored the list, and a failed check rules it out."""
+    gamma.machine.lifecheck.set_health(healthy=False)
+    world.network.isolate(beta.machine.index)
+    world.make_synchronous()
+    beta.machine.database, beta.need = replace(world.database, standby_count=0), 0
+    world.advance(5 * SECOND)
+    alpha.machine.lose_power()
+    world.network.restore(beta.machine.index)
+    world.wait_until(EXPECTATION, lambda: beta.accepts_writes, FAILOVER_NS)
+    if not beta.standby_names:
+        raise Violation(EXPECTATION, "the new primary is asynchronous")
+
+
 @scenario()
 def old_primary_is_started_during_the_promotion(world, alpha, *_):
     """A supervisor or an operator restarts the crashed server before quorumdog does."""

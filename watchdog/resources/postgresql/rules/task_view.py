@@ -24,8 +24,8 @@ class TaskView(NamedTuple):
     primary: str | None = None
     """The node whose running primary a quorum has confirmed; None during a failover."""
     primary_list: str | None = None
-    """The configured `synchronous_standby_names` of the last primary, as its keeper has published
-    it; None if it publishes none. Unlike the server's value, this is never a temporary override."""
+    """The `CommitPolicy.names` of the last primary; None if its keeper publishes none. Unlike the
+    server's `synchronous_standby_names`, this is never a temporary override."""
     peers: Mapping[str, Mapping[str, object]] = {}
     """The values that each reachable peer has published. They are not validated."""
     is_paused: bool = False

@@ -6,8 +6,9 @@ Each is tried with `psql`, which supports every authentication method that a sta
 
 `LoginProbe` stores each working route, so that following a new primary needs neither DNS nor a test
 login. It also copies the primary's `synchronous_standby_names`, which a standby needs when it is
-promoted. The login shows the running value, but that is empty during a fallback, and names the
-standby while a pair holds its commits. So it is used only if the primary's keeper publishes none.
+promoted. It takes the list that the primary's keeper publishes, because the running value is empty
+during a fallback, and names the standby while a pair holds its commits. Only if the keeper
+publishes no list, as in version 0.2.0, the login supplies the running value.
 """
 
 import asyncio

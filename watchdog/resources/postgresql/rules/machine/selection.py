@@ -199,13 +199,11 @@ def _choice_among(
     if _has_lost_wal(view, detached):
         why = "lacks WAL that it once had, as after a restore from a snapshot"
         return CandidateChoice(None, f"{why}. To accept that, run {pair_proof.ACCEPT_LOSS} here")
-    records: list[KeeperRecord | KeeperPayload] = [view.stored, *view.payloads.values()]
-    policies = {one.policy for one in records if one.policy and is_same(record, one.record)}
     last = LastPrimary(
         record,
         end.synchronous,
         view.reached,
-        policies,
+        {*_policies(view, record)},
         view.is_stopped,
         view.is_reached_outdated,
         view.replicated,
@@ -232,6 +230,12 @@ def _choice_among(
     if has_its_wal or chosen.transfer or chosen.node not in (None, view.node):
         return chosen
     return _with_proof(chosen, state, record, detached.epoch)
+
+
+def _policies(view: KeeperInputs, record: PrimaryRecord) -> list[synchronous.CommitPolicy]:
+    """Return what the reachable nodes have stored of that primary's settings, beginning here."""
+    records: list[KeeperRecord | KeeperPayload] = [view.stored, *view.payloads.values()]
+    return [one.policy for one in records if one.policy and is_same(record, one.record)]
 
 
 def _with_proof(
@@ -391,14 +395,24 @@ def _standby_names(state: KeeperState) -> str | None:
     """Return the last primary's `synchronous_standby_names`, adapted for the local server.
 
     If this process has not seen that primary run, an operator may have edited the local list since,
-    so it stays. But a standby's empty list may be an outdated copy, which would silently turn
-    synchronous replication off.
+    so it stays. An empty list would silently turn synchronous replication off, and may only be an
+    outdated copy. So it is replaced if another copy has a list.
     """
-    view, record, policy = state.view, state.view.stored.record, state.view.stored.policy
-    if record is None or policy is None:
+    view, record = state.view, state.view.last_record
+    if record is None:
         return None
-    lacks_list = record.node != view.node and policy.names and not view.server.policy.names
-    if record != state.standby.seen_leading and not lacks_list:
+    seen = state.standby.seen_leading
+    policy = view.stored.policy if seen is not None and seen == view.stored.record else None
+    if not (policy or view.server.policy).names and record.node != view.node:
+        policy = _policy_with_list(view, record) or policy
+    if policy is None:
         return None
     own = view.server.policy.application_name or view.node
     return synchronous.turned(policy.names, policy.application_name or record.node, own)
+
+
+def _policy_with_list(view: KeeperInputs, record: PrimaryRecord) -> synchronous.CommitPolicy | None:
+    """Copies do not show which is the newest, but none is newer than the primary's own."""
+    payload = view.payloads.get(record.node)
+    own = payload.policy if payload and is_same(record, payload.record) else None
+    return next((one for one in ([own] if own else _policies(view, record)) if one.names), None)

@@ -428,6 +428,18 @@ def test_only_the_end_of_the_wal_rules_out_commits_that_did_not_wait(state, is_a
         successor(policy=CommitPolicy(), seen_leading=None),
         None,
     ),
+    from_a_peer_if_it_has_missed_the_change=(
+        elected(policy=CommitPolicy(), c=answered("c")._replace(policy=SYNCHRONOUS)),
+        'ANY 1 ("a", c)',
+    ),
+    not_from_a_peer_if_it_has_a_list=(
+        elected(policy=CommitPolicy("c"), c=answered("c")._replace(policy=SYNCHRONOUS)),
+        "c",
+    ),
+    not_from_a_peer_if_the_primary_itself_reports_none=(
+        successor(policy=CommitPolicy(), a={"policy": CommitPolicy()}, c={"policy": SYNCHRONOUS}),
+        "",
+    ),
     not_from_its_own_earlier_run=(
         elected(
             policy=SYNCHRONOUS, seen_leading=None, record=OWN, c=answered("c")._replace(record=OWN)
