@@ -1,5 +1,6 @@
 """The keeper's actions on a real PostgreSQL server: start, rewind and clone."""
 
+import asyncio
 import json
 import os
 import shutil
@@ -12,13 +13,16 @@ from pathlib import Path
 import pytest
 
 from harness.postgresql import run_as_owner
+from tests.system.postgresql.replicating import SteppedKeeper
 from tests.system.postgresql.servers import PATIENCE_S, Servers
 from watchdog.resources.postgresql import markers, monitor, postmaster
 from watchdog.resources.postgresql.admin.rejoin import NEW, OLD
 from watchdog.resources.postgresql.files import control_of
 from watchdog.resources.postgresql.keeper import KeeperStateFile
 from watchdog.resources.postgresql.markers import STANDBY_SIGNAL
-from watchdog.resources.postgresql.rules.server import KeeperRecord, PrimaryRecord
+from watchdog.resources.postgresql.rules import settings
+from watchdog.resources.postgresql.rules.actions import NO_DELAY
+from watchdog.resources.postgresql.rules.server import INHERITED, KeeperRecord, PrimaryRecord
 from watchdog.resources.postgresql.rules.synchronous import COMMITS_WAIT
 from watchdog.system.slot_format import KEEPER_STATE
 
@@ -82,6 +86,35 @@ def test_an_unseen_server_becomes_a_standby_once_its_database_has_a_primary(make
             file.save(KeeperRecord(record))
             assert servers.work("adopt", "a") == ""
             assert (data / STANDBY_SIGNAL).exists() == (record == ours)
+
+
+def test_releasing_a_server_restores_its_standby_list_and_its_apply_delay(make_servers):
+    """The list is in postgresql.conf at first, and then in postgresql.auto.conf, like the delay."""
+    servers = make_servers("synchronous_standby_names = 'b'\nrecovery_min_apply_delay = '1h'")
+    keeper = SteppedKeeper(servers, "a", {}, "copy")
+    shown = "select concat_ws('|', current_setting('{}'), current_setting('{}'))"
+    shown = shown.format(settings.STANDBY_NAMES, settings.APPLY_DELAY)
+
+    def release(override, stored_delay):
+        async def suspend(session, _):
+            await keeper.replication.override_standbys(session, override)
+            await keeper.replication.set_apply_delay(session, NO_DELAY)
+
+        assert servers.work("adopt", "a") == ""
+        with Path(servers.folder, KEEPER_STATE).open("w+b") as opened:
+            file = KeeperStateFile(opened.fileno(), bytes(32), "a")
+            file.load()
+            file.save(KeeperRecord(suspended_delay=stored_delay))
+        asyncio.run(keeper.in_session(suspend))
+        servers.wait("a", shown, f"{override}|0")
+        assert servers.work("release", "a") == ""
+
+    release("", INHERITED)
+    servers.wait("a", shown, "b|1h")
+    keeper.configure(synchronous_standby_names="c")
+    release('"b"', "2h")
+    servers.wait("a", shown, "c|2h")
+    assert "quorumdog.synchronous" not in (servers.data("a") / settings.AUTO_CONF).read_text()
 
 
 @pytest.mark.parametrize("job", ["adopt", "guard"])

@@ -18,7 +18,6 @@ from watchdog.resources.postgresql import postmaster, server_files
 from watchdog.resources.postgresql.monitor import in_thread
 from watchdog.resources.postgresql.next_start import FILE_ERRORS
 from watchdog.resources.postgresql.postmaster import Postmaster
-from watchdog.resources.postgresql.replication import SUSPENDED
 from watchdog.resources.postgresql.rules import archive, settings
 from watchdog.resources.postgresql.rules import config_repair as rules
 from watchdog.resources.postgresql.rules.config_repair import Line, Setting
@@ -181,7 +180,9 @@ async def _plan(
         return latent.RELOAD_BLOCKED.report(path=files.main)
     stored = settings.read(files.texts.get(files.auto, ""))
     suspended = [
-        x for x, value in stored.items() if value in (SUSPENDED, archive.SUSPENDED_RESTORE)
+        x
+        for x, value in stored.items()
+        if value in (settings.SUSPENDED_DELAY, archive.SUSPENDED_RESTORE)
     ]
     suspended += [settings.STANDBY_NAMES] * settings.overrides_other_file(stored)
     pinned = rules.pins(lines, running, files.main)

@@ -14,7 +14,6 @@ from typing import Final
 from watchdog.resources.postgresql.postmaster import Postmaster
 from watchdog.resources.postgresql.rules import conninfo, settings, streaming
 from watchdog.resources.postgresql.rules.actions import NO_DELAY
-from watchdog.resources.postgresql.rules.server import INHERITED
 from watchdog.resources.postgresql.rules.streaming import LocalReplication, MemberInfo
 from watchdog.resources.postgresql.rules.task_channel import TaskChannel
 from watchdog.resources.postgresql.session import (
@@ -26,9 +25,6 @@ from watchdog.resources.postgresql.session import (
     stored_values,
 )
 
-APPLY_DELAY: Final = "recovery_min_apply_delay"
-SUSPENDED: Final = "0us"
-"""A delay of zero, spelled unusually so that it can be told from an operator's own value."""
 TERMINATE: Final = """
 SELECT pg_terminate_backend(pid) FROM pg_stat_activity
 WHERE pid = {} AND pid <> pg_backend_pid() AND application_name LIKE 'quorumdog%'
@@ -118,14 +114,11 @@ class Replication:
             await alter_system(session, values)
 
     async def set_apply_delay(self, session: PgSession, value: str) -> None:
-        """Suspend `recovery_min_apply_delay` if `value` is "0"; otherwise restore `value`.
-
-        Nothing is restored if an operator has changed the setting in the meantime.
-        """
+        """Suspend `recovery_min_apply_delay` if `value` is "0"; otherwise restore `value`."""
         if value == NO_DELAY:
-            await self.configure(session, {APPLY_DELAY: SUSPENDED})
-        elif (await stored_values(session)).get(APPLY_DELAY) == SUSPENDED:
-            await self.configure(session, {APPLY_DELAY: None if value == INHERITED else value})
+            await self.configure(session, {settings.APPLY_DELAY: settings.SUSPENDED_DELAY})
+        elif changes := settings.restoring_delay(await stored_values(session), value):
+            await self.configure(session, changes)
 
     async def override_standbys(self, session: PgSession, names: str | None) -> None:
         """Replace `synchronous_standby_names`; None restores the configured value."""

@@ -190,7 +190,7 @@ def _guard_boot(instance: Installation, state: AdoptionFile) -> None:
 
 
 def undo(state: AdoptionFile) -> None:
-    """Re-enable the server's automatic starts and restarts. Raises AdminError, OSError."""
+    """Restore the server's settings, automatic starts and restarts. Raises AdminError, OSError."""
     changes = state.changes
     uid = changes.owner.partition(":")[0]
     if uid or changes.start_conf:
@@ -202,7 +202,7 @@ def undo(state: AdoptionFile) -> None:
             if changes.data:
                 lifecycle.set_archive_suspended(Path(changes.data), is_suspended=False)
                 _remove_start_lock(Path(changes.data))
-                lifecycle.restore_crash_restart(Path(changes.data))
+                lifecycle.restore_settings(Path(changes.data), state.suspended_delay())
     if changes.disabled:
         run("systemctl", "enable", changes.disabled)
     if changes.guarded:

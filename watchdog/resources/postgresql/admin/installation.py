@@ -118,12 +118,19 @@ class AdoptionFile:
 
     def recorded_primary(self, node: str) -> PrimaryRecord | None:
         """Return the primary in the keeper's state file, beside this one. Raises OSError."""
+        fields = self._keeper_values(node).get(RECORD_KEY)
+        return PrimaryRecord(*fields) if fields else None
+
+    def suspended_delay(self) -> str:
+        """Return `KeeperRecord.suspended_delay` from the same file. Raises OSError."""
+        return str(self._keeper_values(self.changes.node).get("suspended_delay", ""))
+
+    def _keeper_values(self, node: str) -> dict[str, Any]:
         path, raw = Path(self._path).with_name(slot_format.KEEPER_STATE), b""
         with as_root(), suppress(FileNotFoundError):
             raw = private_file.read(path, slot_format.FILE_SIZE)
         payload = slot_format.choose(raw, None, node).payload
-        fields = json.loads(payload)[RECORD_KEY] if payload else None
-        return PrimaryRecord(*fields) if fields else None
+        return dict(json.loads(payload)) if payload else {}
 
     def close(self) -> None:
         os.close(self._fd)

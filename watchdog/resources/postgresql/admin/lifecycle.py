@@ -112,12 +112,12 @@ def set_archive_suspended(data: Path, *, is_suspended: bool) -> None:
             os.kill(server.pid, signal.SIGHUP)
 
 
-def restore_crash_restart(data: Path) -> None:
-    """Remove the keeper's value of `restart_after_crash`. Raises OSError."""
+def restore_settings(data: Path, apply_delay: str) -> None:
+    """Undo the keeper's temporary settings; see `settings.without_temporary`. Raises OSError."""
     file = data / AUTO_CONF
     before = durable.read(file)
-    if settings.is_crash_restart_suspended(settings.read(before)):
-        durable.write(file, settings.changed(before, {settings.CRASH_RESTART: None}))
+    if (restored := settings.without_temporary(before, apply_delay)) != before:
+        durable.write(file, restored)
         if server := postmaster.find(data):
             os.kill(server.pid, signal.SIGHUP)
 

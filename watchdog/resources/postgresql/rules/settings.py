@@ -17,11 +17,16 @@ import re
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final, NamedTuple
 
+from watchdog.resources.postgresql.rules.server import INHERITED
+
 AUTO_CONF: Final = "postgresql.auto.conf"
 """The file that `ALTER SYSTEM` writes. It overrides postgresql.conf."""
 CRASH_RESTART: Final = "restart_after_crash"
 CRASH_RESTART_OFF: Final = "No"
 """The keeper's value, spelled unusually so that it can be told from an operator's own."""
+APPLY_DELAY: Final = "recovery_min_apply_delay"
+SUSPENDED_DELAY: Final = "0us"
+"""The keeper's delay of zero, spelled unusually for the same reason."""
 _line: Final = re.compile(
     r"^[ \t]*([A-Za-z_][\w.]*)[ \t]*=?[ \t]*(?:'((?:[^'\\\n]|''|\\.)*)'|([^\s'#]+))", re.MULTILINE
 )
@@ -67,6 +72,12 @@ def changed(text: str, values: Mapping[str, str | None]) -> str:
 def is_crash_restart_suspended(stored: Mapping[str, str]) -> bool:
     """Return True if the keeper, not an operator, has turned `restart_after_crash` off."""
     return stored.get(CRASH_RESTART) == CRASH_RESTART_OFF
+
+
+def restoring_delay(stored: Mapping[str, str], delay: str) -> dict[str, str | None]:
+    """Return the change that restores a suspended `delay`; none if an operator has set another."""
+    is_suspended = delay and stored.get(APPLY_DELAY) == SUSPENDED_DELAY
+    return {APPLY_DELAY: None if delay == INHERITED else delay} if is_suspended else {}
 
 
 def listed_hosts(listen_addresses: str) -> list[str]:
@@ -139,6 +150,15 @@ def with_override(auto_conf: str, running: str, override: str | None) -> str:
     return changed(
         auto_conf, {SAVED_STANDBY_NAMES: None, STANDBY_NAMES: None if is_inherited else configured}
     )
+
+
+def without_temporary(auto_conf: str, apply_delay: str) -> str:
+    """Restore the standby list, `restart_after_crash` and a suspended `apply_delay`."""
+    stored, text = read(auto_conf), with_override(auto_conf, "", None)
+    changes = restoring_delay(stored, apply_delay)
+    if is_crash_restart_suspended(stored):
+        changes[CRASH_RESTART] = None
+    return changed(text, changes) if changes else text
 
 
 # --- the command line in postmaster.opts

@@ -6,6 +6,7 @@ The configured `synchronous_standby_names` survives every override.
 import pytest
 
 from watchdog.resources.postgresql.rules import archive, settings
+from watchdog.resources.postgresql.rules.server import INHERITED
 from watchdog.resources.postgresql.rules.settings import (
     SAVED_STANDBY_NAMES,
     STANDBY_NAMES,
@@ -89,3 +90,24 @@ def test_a_later_edit_splits_no_value_into_lines(character: str) -> None:
     text = settings.changed("", {"primary_conninfo": f"user=a{character}port = 1 #"})
     assert settings.changed(text, {"port": None}) == text
     assert archive.with_suspension(text, is_suspended=False) == text
+
+
+@pytest.mark.parametrize(
+    ("stored", "delay", "restored"),
+    [
+        ({settings.APPLY_DELAY: settings.SUSPENDED_DELAY}, "1h", {settings.APPLY_DELAY: "1h"}),
+        ({settings.APPLY_DELAY: settings.SUSPENDED_DELAY}, INHERITED, {}),
+        ({settings.APPLY_DELAY: settings.SUSPENDED_DELAY}, "", {settings.APPLY_DELAY: "0us"}),
+        ({settings.APPLY_DELAY: "0"}, "1h", {settings.APPLY_DELAY: "0"}),
+        ({settings.CRASH_RESTART: settings.CRASH_RESTART_OFF}, "", {}),
+        ({settings.CRASH_RESTART: "off"}, "", {settings.CRASH_RESTART: "off"}),
+    ],
+)
+def test_only_the_keepers_own_values_are_undone(stored, delay, restored):
+    configured = {STANDBY_NAMES: CONFIGURED}
+    during = with_override(settings.changed("", configured | stored), CONFIGURED, "")
+    assert settings.read(settings.without_temporary(during, delay)) == configured | restored
+
+
+def test_a_file_without_temporary_settings_is_not_rewritten():
+    assert settings.without_temporary("work_mem = '8MB'\r\n", "1h") == "work_mem = '8MB'\r\n"
