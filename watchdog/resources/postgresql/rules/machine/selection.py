@@ -396,7 +396,8 @@ def _standby_names(state: KeeperState) -> str | None:
 
     If this process has not seen that primary run, an operator may have edited the local list since,
     so it stays. An empty list would silently turn synchronous replication off, and may only be an
-    outdated copy. So it is replaced if another copy has a list.
+    outdated copy. So it is replaced if another copy has a list. If that copy is the outdated one,
+    commits may wait, but none is lost.
     """
     view, record = state.view, state.view.last_record
     if record is None:
