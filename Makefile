@@ -313,6 +313,8 @@ TRACED_TESTS := \
 	$(patsubst %,tests/system/postgresql/test_%.py,admin clone drift prepare readiness rejoin) \
 	$(patsubst %,tests/system/services/test_%.py,commands promotion reload worker) \
 	tests/system/operations/test_reload.py
+# The tracer starts a thread in each fork, so Python warns when an agent's proxy forks again.
+TRACED_WARNING := ignore::DeprecationWarning:watchdog.resources.agents.running
 
 cover: $(STAMP) ## branch coverage of core and wire, then of the rest (as root)
 	@sh packaging/prerequisites.sh $(PYTHON) check agents
@@ -324,6 +326,6 @@ cover: $(STAMP) ## branch coverage of core and wire, then of the rest (as root)
 	@$(MAKE) --no-print-directory VENV=$(TRACED) $(TRACED)/.complete
 	@mkdir -m 1777 $(TRACED)/arcs
 	@cd $(TRACED)/lib/*/site-packages && echo 'import tests.tracing; tests.tracing.start()' >tracing.pth
-	$(TRACED)/bin/python -m pytest -q $(TRACED_TESTS) $(ARGS)
+	$(TRACED)/bin/python -m pytest -q -W $(TRACED_WARNING) $(TRACED_TESTS) $(ARGS)
 	$(PY) -m tests.tracing $(TRACED)/arcs
 	$(VENV)/bin/coverage report --precision=1 --fail-under=90
