@@ -432,6 +432,20 @@ def test_only_the_end_of_the_wal_rules_out_commits_that_did_not_wait(state, is_a
         elected(policy=CommitPolicy(), c=answered("c")._replace(policy=SYNCHRONOUS)),
         'ANY 1 ("a", c)',
     ),
+    from_a_peer_instead_of_clearing_its_own=(
+        successor(
+            policy=CommitPolicy(), server={"policy": {"names": "c"}}, c={"policy": SYNCHRONOUS}
+        ),
+        'ANY 1 ("a", c)',
+    ),
+    from_a_peer_if_the_primarys_node_has_an_older_record=(
+        successor(
+            policy=CommitPolicy(),
+            a={"policy": CommitPolicy(), "record": OLDER._replace(timeline=TIMELINE - 1)},
+            c={"policy": SYNCHRONOUS},
+        ),
+        'ANY 1 ("a", c)',
+    ),
     not_from_a_peer_if_it_has_a_list=(
         elected(policy=CommitPolicy("c"), c=answered("c")._replace(policy=SYNCHRONOUS)),
         "c",
