@@ -2,9 +2,7 @@
 
 from watchdog.core.readiness import probes
 from watchdog.core.status import CoreNodeStatus, CoreStatus
-from watchdog.status.parse import converted
 from watchdog.status.reasons import ReasonCode, ReasonForm
-from watchdog.status.reply import ServicesStatus
 from watchdog.status.workload_roles import InstanceState
 
 
@@ -36,13 +34,22 @@ def _blank(row: CoreNodeStatus) -> CoreNodeStatus:
 
 
 def without_instances(reported: object, core: CoreStatus) -> object:
-    """Return the service runner's status without what it knows from stale peers."""
-    if not core["stale"] or (services := converted(ServicesStatus, reported)) is None:
+    """Return the service runner's status without what it knows from stale peers.
+
+    It is not converted to a `ServicesStatus`, which lacks fields that other programs read.
+    """
+    if not (core["stale"] and isinstance(reported, dict)):
         return reported
-    for one in services["list"]:
-        one["nodes"] = {node: x for node, x in one["nodes"].items() if node not in core["stale"]}
-        if core["coordinator"] in core["stale"]:
-            services["waiting"] = ""
-            if one["where"] != "everywhere":
-                one["state"], one["node"], one["hold"] = InstanceState.UNKNOWN, None, ""
-    return services
+    if not isinstance(listed := reported.get("list"), list):
+        return reported
+    kept = [_without_peers(one, core) for one in listed if isinstance(one, dict)]
+    waiting = {"waiting": ""} if core["coordinator"] in core["stale"] else {}
+    return reported | waiting | {"list": kept}
+
+
+def _without_peers(service: dict[str, object], core: CoreStatus) -> dict[str, object]:
+    if core["coordinator"] in core["stale"] and service.get("where") != "everywhere":
+        service = service | {"state": InstanceState.UNKNOWN, "node": None, "hold": ""}
+    nodes = service.get("nodes")
+    rows = nodes.items() if isinstance(nodes, dict) else ()
+    return service | {"nodes": {node: row for node, row in rows if node not in core["stale"]}}

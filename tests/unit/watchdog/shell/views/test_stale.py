@@ -60,3 +60,20 @@ def test_the_services_of_the_coordinator_are_unknown():
     process = replace(PROCESS, services={"list": [web]})
     assert "OUTAGE" in on_beta(cluster(), [], process)
     assert "OUTAGE" not in on_beta(cluster(), ["alpha"], process)
+
+
+@pytest.mark.parametrize("stale", ["alpha", "gamma"])
+def test_a_service_keeps_all_fields_that_do_not_come_from_the_stale_peer(stale):
+    stop = {"by": "root", "reason": "", "since_ms": 5}
+    own = {"name": "web", "where": "everywhere", "fail_count": 3, "pid": 7, "stopped": stop}
+    beta = {"beta": {"state": "failed", "fail_count": 3}}
+    services = {"waiting": "", "list": [own | {"nodes": beta | {stale: {"state": "running"}}}]}
+    core = cluster() | {"stale": [stale]}
+    body = view(plan(name="beta"), core, replace(PROCESS, services=services), None)
+    assert body["services"] == {"waiting": "", "list": [own | {"nodes": beta}]}
+    assert stale in services["list"][0]["nodes"]
+
+
+@pytest.mark.parametrize("services", [None, 7, {}, {"list": 7}, {"list": [7, {}, {"nodes": 7}]}])
+def test_a_malformed_list_of_services_does_not_break_the_status(services):
+    assert "beta" in on_beta(cluster(), ["alpha"], replace(PROCESS, services=services))
