@@ -35,7 +35,7 @@ RULE_SETS = {
     "services": RuleSet(
         "watchdog.resources.services.rules",
         "absence admission candidates choice comparison confirmed_commits contact decision "
-        "drbd evidence exclusion gtid_domains "
+        "drbd evidence exclusion gtid_domains gtid_reuse "
         "fallback former_primary promotion rank record recorder released scores survey",
         (f"{UNIT}/resources/services/rules",),
     ),

@@ -241,10 +241,17 @@ def test_a_primary_without_its_data_does_not_end_the_wait(run):
     run(story, "2w", MARIADB.builtin)
 
 
+@pytest.mark.parametrize("is_restored", [False, True], ids=["restarted", "restored"])
 @pytest.mark.parametrize("is_discarded", [True, False])
-def test_a_replica_with_a_domain_that_recovery_has_discarded_must_be_rebuilt(run, is_discarded):
+def test_a_replica_with_a_domain_that_recovery_has_discarded_must_be_rebuilt(
+    run, is_discarded, is_restored
+):
     def story(world, primary, replica):
+        if is_restored:
+            world.take_backups()
         replica.machine.lose_power()
+        if is_restored:
+            replica.data = world.backups[replica].copy()
         replica.other_gtids = ",7-1-1" * is_discarded
         assert world.wait_until(lambda: primary.unconfirmed, TAKEOVER_NS)
         for _ in range(2):  # the domain exists at the second hole

@@ -283,6 +283,16 @@ _WorkloadWarning = Literal[
     "service_log_trimmed",
     # such zeros could not be removed, so Redis may not start: `why`
     "service_log_not_trimmed",
+    # a MariaDB primary's GTIDs have [decreased](mariadb.md#a-reset-binary-log) in `domain`, so its
+    # replicas must be rebuilt
+    "service_gtids_reused",
+    # the primary could not skip those GTIDs, and tries again: `why`
+    "service_gtids_not_skipped",
+    # the binary log of a MariaDB primary, or of a former one that has not caught up yet, was reset
+    # or deleted, so some servers [need a rebuild](mariadb.md#a-reset-binary-log)
+    "service_binlog_reset",
+    # the files of that log cannot be read, so such a reset may go unnoticed: `why`
+    "service_binlog_not_read",
     # see the alarms
     "service_stray",
     "service_uncontained",

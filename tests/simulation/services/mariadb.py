@@ -8,9 +8,9 @@ from typing import Final
 
 from tests.simulation.services.data import History, is_prefix
 from tests.simulation.services.server import Server
+from watchdog.resources.services import gtid_watch, semi_sync
 from watchdog.resources.services import mariadb as client
 from watchdog.resources.services import mariadb_driver as driver
-from watchdog.resources.services import semi_sync
 
 CLIENTS: Final = 3
 DIVERGED: Final = 1236
@@ -85,7 +85,7 @@ class Mariadb(Server):
             return {"Value": str(1 + len(self.data.written) - len(self._waiting))}
         if "@@datadir" in statements:
             return {"path": b"/nonexistent".hex()}
-        if statements == semi_sync.DOMAINS:
+        if statements in (semi_sync.DOMAINS, gtid_watch.WRITTEN):
             return {"written": gtid_of(self.data.written), "own": "0"}
         if "gtid_seq_no" in statements:  # a replica here compares the writes, not their GTIDs
             self.gtid_skips += 1

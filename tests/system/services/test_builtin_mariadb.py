@@ -27,10 +27,12 @@ from tests.system.services.test_replicated_servers import (
 from tests.unit.watchdog.resources.services.rules.guards.support import choice, live
 from watchdog.plan.services import ServicePlan
 from watchdog.resources.services.drivers import is_silent
+from watchdog.resources.services.gtid_watch import GUARDED_HOLE
 from watchdog.resources.services.mariadb import MariadbServer
 from watchdog.resources.services.mariadb_driver import MariadbDriver
 from watchdog.resources.services.mariadb_session import literal
 from watchdog.resources.services.rules.durability import describe, unsafe_settings
+from watchdog.resources.services.rules.gtid_reuse import has_begun_again
 from watchdog.resources.services.rules.health import Health, NotServingError
 from watchdog.resources.services.rules.tampering import has_errant_writes
 
@@ -61,6 +63,7 @@ GRANT REPLICATION SLAVE ON *.* TO repl@'%' IDENTIFIED BY {literal(PASSWORD)};
 GRANT ALL ON *.* TO admin@localhost IDENTIFIED BY {literal(PASSWORD)};
 CREATE DATABASE test; CREATE USER app@localhost; GRANT ALL ON test.* TO app@localhost"""
 INSERT = "INSERT INTO test.t VALUES (1)"
+READERS = "SELECT id FROM information_schema.processlist WHERE user = 'repl'"
 SESSION = "SELECT CONNECTION_ID()"
 
 
@@ -437,6 +440,83 @@ def test_a_logged_statement_on_a_replica_is_errant_and_local_maintenance_is_not(
     found = is_errant(replica, primary)
     replica.sql("STOP SLAVE; RESET MASTER")
     assert found
+
+
+def test_a_hole_after_a_reset_is_written_at_once_and_keeps_the_replica_out(pair):
+    primary, replica = pair
+    number = max(primary.sample().received.values()) + 1000
+    resets = primary.server.resets
+    replica.sql("STOP SLAVE")
+    until("no reader", lambda: not primary.sql(f"KILL USER repl; {READERS}"), WAIT_S)
+    primary.sql("RESET MASTER")
+    assert (primary.sample().received, primary.server.resets) == ({}, resets + 1)
+    with running(*primary.client, GUARDED_HOLE.format(domain=0, number=number), "--delimiter=//"):
+        until("the hole", lambda: primary.sample().received == {"0-1": number}, WAIT_S)
+        # A refused semi-synchronous connection can hang before it has reported the error.
+        replica.sql("SET GLOBAL rpl_semi_sync_slave_enabled = OFF; START SLAVE")
+        until("its refusal", lambda: "error 1236" in replica.sample().why, WAIT_S)
+        replica.sql(f"STOP SLAVE; RESET MASTER; SET GLOBAL gtid_slave_pos = '0-1-{number}'")
+        replica.sql("SET GLOBAL rpl_semi_sync_slave_enabled = ON")
+        replica.follow(primary)
+        primary.sql(INSERT)
+
+
+@pytest.mark.parametrize("checksum", ["CRC32", "NONE"])
+@pytest.mark.parametrize("is_encrypted", [False, True])
+def test_the_origin_of_a_binary_log_changes_only_if_its_gtids_begin_again(
+    pair, checksum, is_encrypted
+):
+    primary, replica = pair
+    keys = Path(f"{replica.data}.keys")
+    keys.write_text(f"1;{'ab' * 16}\n")
+    encryption = "--encrypt-binlog", "--plugin-load-add=file_key_management"
+    encryption += (f"--file-key-management-filename={keys}",)
+
+    def restart(*options):
+        replica.sql("SHUTDOWN")
+        replica.process.wait(WAIT_S)
+        replica.start(*options)
+
+    def start_after(statements):
+        replica.sql(statements)
+        replica.sample()
+        return replica.server.log_start
+
+    write = "FLUSH QUERY CACHE"
+    options = f"--binlog-checksum={checksum}", *encryption * is_encrypted
+    restart(*options)
+    empty = start_after("RESET MASTER; FLUSH LOCAL BINARY LOGS")
+    assert (empty.is_empty, len(empty.origins)) == (True, 2)
+    written = start_after(f"{write}; FLUSH LOCAL BINARY LOGS; DO SLEEP(1)")
+    assert written == empty._replace(is_empty=False, has_own_writes=True)
+    restart(*options)
+    assert start_after(write) == written
+    for number in (1, 2):
+        next(replica.data.glob(f"*bin*.00000{number}")).unlink()
+    assert start_after("FLUSH LOCAL BINARY LOGS").origins == ()
+    assert has_begun_again(written.origins[-1], start_after(f"RESET MASTER TO 9; {write}"))
+    origin = start_after("FLUSH LOCAL BINARY LOGS; DO SLEEP(1)").origins[-1]
+    replica.kill()
+    with (last := replica.data / "binlog.000010").open("rb") as file:
+        first_size = int.from_bytes(file.read(17)[13:], "little")
+    os.truncate(last, 4 + first_size)  # a full disk has kept its list of GTIDs from it
+    replica.start(*options)
+    assert has_begun_again(origin, start_after(write))
+    replica.sql("RESET MASTER")
+    restart()
+    replica.follow(primary)
+
+
+def test_no_hole_is_written_on_a_replica_or_behind_a_waiting_commit(pair):
+    """Crash recovery could not discard that commit, and the server would not start."""
+    primary, replica = pair
+    replica.sql("STOP SLAVE")
+    with primary.session(INSERT, "%semi-sync ACK%"):
+        for one in pair:
+            before = one.sample().received
+            one.run(one.server.query(GUARDED_HOLE.format(domain=0, number=10**9)))
+            assert one.sample().received == before
+        replica.follow(primary)
 
 
 def test_a_replica_without_a_binary_log_reports_that(pair):

@@ -1,20 +1,24 @@
 """The built-in agent without systemd, on two servers and a witness."""
 
+import json
 import os
 import shutil
 import signal
 import subprocess
 from contextlib import contextmanager
 from functools import partial
+from pathlib import Path
 
 import pytest
 
 from harness.processes import binary
 from tests.system.operator_actions import quorumdog
+from tests.system.postgresql.test_readiness import frozen
 from tests.system.services.mariadb_deadlock import deadlock
 from tests.system.services.test_agents import (
     MEMBERS,
     ask,
+    boot,
     kill,
     machines,
     ready,
@@ -227,4 +231,151 @@ def test_status_warns_of_an_outside_replica_only_while_it_confirms_commits():
             lab.wait(lambda: all(map(warns, lab.cluster.names)))
             sql("SHUTDOWN")
             lab.wait(lambda: not any(map(warns, lab.cluster.names)))
+        lab.cluster.expect_one_holder()
+
+
+def commit_alone(lab, gtid):
+    """Return the primary, and a replica that is cut off at `gtid` and lacks row 2."""
+    first, second = ready(lab)
+    as_root(lab, first, f"SET gtid_seq_no = {gtid}; CREATE TABLE app.t SELECT 1 AS i")
+    wait_complete(lab, first, second)
+    lab.wait(lambda: as_client(lab, ROWS, second, "127.0.0.1") == "1")
+    lab.cluster.cut(second)
+    lab.wait(lambda: as_client(lab, "INSERT INTO t VALUES (2); SELECT 'committed'"))
+    return first, second
+
+
+def reconnect(lab, primary, replica):
+    def has_heard_replica():
+        rows = (one["nodes"].get(replica, {}) for one in lab.view(primary)["list"])
+        return any(row.get("state") == "running" for row in rows)
+
+    lab.cluster.heal(replica)
+    lab.wait(has_heard_replica)
+
+
+def rows_after_a_crash(lab, primary):
+    kill(lab, primary, "/run/db.pid")
+    lab.wait(lambda: as_client(lab, "INSERT INTO t VALUES (9); SELECT 'committed'"))
+    return {*as_client(lab, ROWS).split(",")}
+
+
+def last_gtid(lab, node):
+    return int(as_root(lab, node, "SELECT @@gtid_binlog_pos").rpartition("-")[2] or 0)
+
+
+@pytest.mark.extended
+def test_a_replica_that_finds_its_gtid_in_a_reset_binary_log_is_not_promoted():
+    with machines(SERVICE, before_start=install) as lab:
+        first, second = commit_alone(lab, 5)
+        as_root(lab, first, "SET gtid_seq_no = 1000; INSERT INTO app.t VALUES (3)")
+        lab.cluster.pause(3)  # several samples of the primary
+        as_root(lab, first, "RESET MASTER;" + "INSERT INTO app.t VALUES (4);" * 10)
+        lab.wait(lambda: last_gtid(lab, first) > 1000)
+        assert lab.cluster.log(first).count("event=service_gtids_reused") == 1
+        reconnect(lab, first, second)
+        lab.wait(lambda: "4" in as_client(lab, ROWS, second, "127.0.0.1"))  # without an error
+        lab.wait(lambda: "its rows may differ" in str(lab.status(first)["failover"]))
+        assert rows_after_a_crash(lab, first) >= {"1", "2", "3", "4"}
+        lab.cluster.expect_one_holder()
+
+
+@pytest.mark.extended
+def test_an_outdated_replica_is_not_promoted_after_a_reset_that_no_runner_has_seen():
+    with machines(SERVICE, before_start=install) as lab:
+        first, second = commit_alone(lab, 5_000_000)
+        server = int(seen_by(lab, first, "/run/db.pid").read_text())
+        with frozen(lab.cluster.helper_pid(first, b"watchdog.resources.services")):
+            as_root(lab, first, "RESET MASTER; INSERT INTO app.t VALUES (3)")
+            os.kill(server, signal.SIGSTOP)
+        reconnect(lab, first, second)
+        assert rows_after_a_crash(lab, first) >= {"1", "2", "3"}
+        lab.wait(lambda: last_gtid(lab, first) > last_gtid(lab, second))
+        lab.cluster.expect_one_holder()
+
+
+@pytest.mark.extended
+def test_a_new_runner_notices_a_reset_after_which_the_gtids_have_caught_up():
+    with machines(SERVICE, before_start=install) as lab:
+        first, second = commit_alone(lab, 5)
+        runner = lab.cluster.helper_pid(first, b"watchdog.resources.services")
+        os.kill(runner, signal.SIGSTOP)
+        as_root(lab, first, "RESET MASTER;" + "INSERT INTO app.t VALUES (4);" * 10)
+        os.kill(runner, signal.SIGKILL)
+        reconnect(lab, first, second)
+        lab.wait(lambda: "4" in as_client(lab, ROWS, second, "127.0.0.1"))  # without an error
+        lab.wait(lambda: "its rows may differ" in str(lab.status(first)["failover"]))
+        assert lab.cluster.log(first).count("event=service_binlog_reset") == 1
+        assert rows_after_a_crash(lab, first) >= {"1", "2", "4"}
+        lab.cluster.expect_one_holder()
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("has_caught_up", [False, True])
+def test_a_former_primary_whose_binary_log_was_deleted_is_not_promoted(has_caught_up):
+    """It has lost its position, and applies its own commits again."""
+    with machines(SERVICE, before_start=install) as lab:
+        first, second = ready(lab)
+        as_client(lab, "CREATE TABLE t SELECT 1 AS i")
+        wait_complete(lab, first, second)
+        lab.command(first, "switchover", "--wait")
+        as_client(lab, "INSERT INTO t VALUES (2)")
+        wait_complete(lab, second, first)
+        if has_caught_up:
+            lab.command(second, "switchover", "--wait")
+            wait_complete(lab, first, second)
+        server = int(seen_by(lab, second, "/run/db.pid").read_text())
+        assert lab.cluster.stop(second, 60) == 0
+        os.kill(server, signal.SIGTERM)
+        lab.wait(lambda: not Path(f"/proc/{server}/exe").exists())
+        for file in lab.file(second, "mysql").glob("binlog.*"):
+            file.unlink()
+        boot(lab, second)
+        lab.wait(lambda: as_client(lab, ROWS, second, "127.0.0.1") == "1,2,2")
+        lab.wait(lambda: "its rows may differ" in str(lab.status(first)["failover"]))
+        rows_after_a_crash(lab, first)
+        assert as_client(lab, ROWS) == "1,2,9"
+        lab.cluster.expect_one_holder()
+
+
+@pytest.mark.extended
+def test_a_replica_whose_first_sync_began_before_a_reset_is_not_promoted():
+    with machines(SERVICE, before_start=install) as lab:
+        first, second = commit_alone(lab, 5)
+        as_root(lab, first, "SET sql_log_bin = 0; ALTER USER repl ACCOUNT LOCK; KILL USER repl")
+        server = int(seen_by(lab, second, "/run/db.pid").read_text())
+        with frozen(lab.cluster.helper_pid(second, b"watchdog.resources.services")):
+            lab.file(second, "mysql/quorumdog.stamp").unlink()  # as in a restored dump
+            os.kill(server, signal.SIGKILL)
+        reconnect(lab, first, second)
+        lab.wait(lambda: "4151" in lab.row(second, "db").get("lag_why", ""))
+        with frozen(lab.cluster.helper_pid(first, b"watchdog.resources.services")):
+            as_root(lab, first, "RESET MASTER;" + "INSERT INTO app.t VALUES (4);" * 10)
+        as_root(lab, first, "SET sql_log_bin = 0; ALTER USER repl ACCOUNT UNLOCK")
+        lab.wait(lambda: "4" in as_client(lab, ROWS, second, "127.0.0.1"))  # without an error
+        lab.wait(lambda: "its rows may differ" in str(lab.status(first)["failover"]))
+        assert rows_after_a_crash(lab, first) >= {"1", "2", "4"}
+        lab.cluster.expect_one_holder()
+
+
+@pytest.mark.extended
+def test_a_replica_restored_from_a_snapshot_that_predates_a_reset_is_not_promoted():
+    with machines(SERVICE, before_start=install) as lab:
+        _, second = ready(lab)
+        stamp = lab.file(second, "mysql/quorumdog.stamp")
+        lab.wait(lambda: json.loads(stamp.read_bytes())["generation"])
+        earlier = stamp.read_bytes()
+        first, second = commit_alone(lab, 5)
+        lab.wait(lambda: stamp.read_bytes() != earlier)
+        server = int(seen_by(lab, second, "/run/db.pid").read_text())
+        with frozen(lab.cluster.helper_pid(first, b"watchdog.resources.services")):
+            as_root(lab, first, "RESET MASTER;" + "INSERT INTO app.t VALUES (4);" * 10)
+        lab.wait(lambda: "event=service_binlog_reset" in lab.cluster.log(first))
+        with frozen(lab.cluster.helper_pid(second, b"watchdog.resources.services")):
+            stamp.write_bytes(earlier)  # as in a restored snapshot
+            os.kill(server, signal.SIGKILL)
+        reconnect(lab, first, second)
+        lab.wait(lambda: "4" in as_client(lab, ROWS, second, "127.0.0.1"))  # without an error
+        lab.wait(lambda: "its rows may differ" in str(lab.status(first)["failover"]))
+        assert rows_after_a_crash(lab, first) >= {"1", "2", "4"}
         lab.cluster.expect_one_holder()

@@ -10,11 +10,13 @@ from pathlib import Path
 from typing import Final
 
 from watchdog.plan.services import ServicePlan
+from watchdog.resources.services.binlog_files import BinlogFiles
 from watchdog.resources.services.mariadb_session import MariadbSession, SqlError, literal
-from watchdog.resources.services.rules import durability
+from watchdog.resources.services.rules import durability, gtid_reuse
 from watchdog.resources.services.rules.health import Health
 from watchdog.resources.services.rules.state import (
     FileExtent,
+    LogStart,
     Obstacle,
     Position,
     ReplicationSample,
@@ -50,6 +52,7 @@ CLIENTS: Final = "user NOT IN ('system user', 'event_scheduler') AND command <> 
 STATUS: Final = f"""SHOW SLAVE STATUS;
 SELECT @@gtid_binlog_pos AS written, CONCAT(@@gtid_binlog_state, ',', @@gtid_slave_pos) AS applied,
   @@read_only IN ('0', 'OFF') AS is_writable, @@gtid_binlog_state AS logged,
+  HEX(@@datadir) AS data_dir, HEX(IFNULL(@@log_bin_index, '')) AS log_index,
   @@server_id AS server_id, @@server_id /*M!100600 * 0 */ AS skipped_id, @@log_bin AS has_binlog;
 SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_slave_status';
 SELECT COUNT(*) AS busy {THREADS} {APPLIERS} AND state NOT RLIKE 'read all relay|for work from';
@@ -138,6 +141,13 @@ class MariadbServer:
         """That of the binary log, at the last call of `health`."""
         self.obstacle = Obstacle()
         """What held up the replication at the last sample."""
+        self.resets = 0
+        """How often the GTIDs of the writable server have decreased within one session. Between
+        two sessions, crash recovery may have lowered them."""
+        self.log_start: LogStart | OSError | None = None
+        """Where its GTIDs began at the last sample; None without a binary log."""
+        self._logged: Position = {}
+        self._files = BinlogFiles()
         self._params = plan.params
         self._session = MariadbSession(plan)
         self._obstacle: tuple[Health, str | None] | None = None
@@ -157,7 +167,12 @@ class MariadbServer:
         self.has_given_up = may_pass and sample.is_detached and not sample.is_receiving
         latest, suffix = position_of(status.get("written", "")), f"-{status.get('server_id')}"
         self.own_writes = {key: n for key, n in latest.items() if key.endswith(suffix)}
+        self.log_start = await self._read_log_start(status)
+        before, self._logged = self._logged, {}
         if status.get("is_writable") == "1":
+            # Unlike `latest`, this survives the replay of another server's older transaction.
+            self._logged = position_of(status.get("logged", ""))
+            self.resets += bool(gtid_reuse.lowered(self._logged, before))
             links = (await self._query(SEMI_SYNC_LINKS)).get("Value", "")
             sample = sample._replace(confirming=int(links) if links.isdecimal() else -1)
         if self._limit.raised and not await self.has_waiting_commits():
@@ -168,6 +183,16 @@ class MariadbServer:
             self._count_ms = clock.now_ms() + TABLES_PERIOD_MS
         return sample._replace(tables=self._tables, is_empty=not self._tables)
 
+    async def _read_log_start(self, status: Mapping[str, str]) -> LogStart | OSError | None:
+        data, index = _path_of(status, "data_dir"), _path_of(status, "log_index")
+        if not index:
+            return None
+        try:
+            origins = await asyncio.to_thread(self._files.origins, Path(data, index), Path(data))
+        except OSError as error:
+            return error
+        return LogStart(origins, not status.get("logged"), has_own_writes=bool(self.own_writes))
+
     async def health(self) -> Health:
         """Find out whether a client could commit, without writing anything.
 
@@ -175,7 +200,7 @@ class MariadbServer:
         wait for the replica, and a query can wait for space in `tmpdir` without holding up others.
         """
         row = await self.query(HEALTH)
-        data, log = (os.fsdecode(bytes.fromhex(row.get(x, ""))) for x in ("data_dir", "log"))
+        data, log = _path_of(row, "data_dir"), _path_of(row, "log")
         self.log_directory = Path(log).parent if log else None
         for directory in {data.rstrip("/"), log.rpartition("/")[0]} - {""}:
             if await asyncio.to_thread(_is_unwritable, directory):
@@ -320,7 +345,7 @@ class MariadbServer:
 
     def close(self) -> None:
         self._session.close()
-        self._has_lock, self._count_ms = False, 0
+        self._forget_session()
 
     async def query(self, statements: str) -> dict[str, str]:
         """Run `statements`, which must be safe to repeat, as `MariadbSession.run` does."""
@@ -337,7 +362,14 @@ class MariadbServer:
             return await self._session.run(statements)
         finally:
             if not self._session.is_open:
-                self._has_lock, self._count_ms = False, 0
+                self._forget_session()
+
+    def _forget_session(self) -> None:
+        self._has_lock, self._count_ms, self._logged = False, 0, {}
+
+
+def _path_of(row: Mapping[str, str], column: str) -> str:
+    return os.fsdecode(bytes.fromhex(row.get(column, "")))
 
 
 def _is_unwritable(directory: str) -> bool:

@@ -20,6 +20,7 @@ from lifecheck.probes import outcomes
 from watchdog.log.writer import LogWriter
 from watchdog.resources.services import stamp_file
 from watchdog.resources.services.fallback_watch import FallbackWatch
+from watchdog.resources.services.gtid_watch import GtidWatch
 from watchdog.resources.services.health_watch import HealthWatch
 from watchdog.resources.services.mariadb import MariadbServer
 from watchdog.resources.services.redis import RedisServer
@@ -28,14 +29,13 @@ from watchdog.resources.services.rules import (
     confirmed_commits,
     durability,
     events,
-    gtid_domains,
     tampering,
 )
 from watchdog.resources.services.rules.choice import PromotionChoice
 from watchdog.resources.services.rules.health import Health, health_of
 from watchdog.resources.services.rules.payload import DataRank, cut
 from watchdog.resources.services.rules.planner import ServicePlanner
-from watchdog.resources.services.rules.rank import unverified
+from watchdog.resources.services.rules.rank import cannot_continue, unverified
 from watchdog.resources.services.rules.state import (
     DIVERGED,
     AgentJob,
@@ -105,6 +105,8 @@ class ReplicationWatch:
         if plan.synchronous_fallback and isinstance(self._server, MariadbServer):
             semi_sync = SemiSync(self._server, owner)
             self._fallback = FallbackWatch(plan.name, semi_sync, planner, log, wake)
+        self._gtids = GtidWatch(plan, log)
+        self._resets = self._reset_in = 0
         self._settings_ms = 0
         self._stamps = StampKeeper(service, planner, log, wake, owner, self)
         self._checksum = ""
@@ -127,6 +129,7 @@ class ReplicationWatch:
             tasks.create_task(self._stamps.run())  # a slow disk must not delay the samples
             tasks.create_task(self._keep_checksum())
             tasks.create_task(self.health.run())
+            tasks.create_task(self._gtids.run())
             if self._service.plan.is_builtin:
                 tasks.create_task(self.health.watch_jobs())
             if self._fallback:
@@ -230,6 +233,9 @@ class ReplicationWatch:
         """Poll faster while a handover or a failover waits for this server's position."""
         if self._fallback:
             self._fallback.step()
+        self._gtids.report_reset(self._rank)
+        if self._service.status != "promoted":
+            self._gtids.forget()
         planner, choice = self._planner, self._choice
         is_urgent = planner.catch_up.is_active or any(
             peer.payload and peer.payload.is_catching_up for peer in planner.election.peers
@@ -437,13 +443,16 @@ class ReplicationWatch:
         return ""
 
     async def _compare_domains(self, leader: str) -> str:
-        """Remember if this replica would skip commits of `leader`. Return an error, or ""."""
+        """Remember if this replica cannot continue from `leader`. Return an error, or ""."""
         service, rank = self._service, self._rank
         source = self._choice.instances.get(leader) if self._choice else None
         if source is None or source.row.state != "promoted" or unverified(service, rank):
             return ""
-        is_foreign = gtid_domains.has_discarded(rank, service.replication, source.rank)
-        return await self._mark_as_foreign() if is_foreign else ""
+        if cannot_continue(rank, service, source.rank):
+            return await self._mark_as_foreign()
+        if service.plan.engine == "mariadb" and service.is_measured:
+            await self._stamps.note_check(source.rank)
+        return ""
 
     async def _mark_as_foreign(self) -> str:
         try:
@@ -504,9 +513,11 @@ class ReplicationWatch:
                 sample = ReplicationSample(why=str(error) or NO_ANSWER)
                 if self._busy_after_ms and health_of(error) is Health.BUSY:
                     script_ms = clock.now_ms() - self._busy_after_ms
+            reset_in = self._check_reset()
             if sample.is_known:
                 sample = self._with_divergence(source, sample)
                 flushed = self.health.flushed(sample.received)
+                self._check_gtids(sample, choice)
             missing = Obstacle() if sample.why else self._missing_data(sample)
             sample = sample._replace(why=sample.why or missing.text)
             why = sample.why and cut(outcomes.clean(sample.why), WHY_SIZE_MAX)
@@ -522,7 +533,23 @@ class ReplicationWatch:
             reading = ServerReading(sample, now, broken_ms, is_blocked, server.acknowledged)
             obstacle = next((x for x in (server.obstacle, ERRANT, missing) if x.text == why), None)
             reading = reading._replace(is_tampered=self._check_origin(sample), obstacle=obstacle)
-            self._apply(reading._replace(flushed=flushed, script_ms=script_ms))
+            if sample.is_known and isinstance(server, MariadbServer):
+                reading = reading._replace(log_start=self._gtids.checked(server.log_start))
+            self._apply(reading._replace(flushed=flushed, script_ms=script_ms, reset_in=reset_in))
+
+    def _check_reset(self) -> int:
+        if isinstance(self._server, MariadbServer) and self._server.resets != self._resets:
+            self._resets, self._reset_in = self._server.resets, self._rank.generation
+        return self._reset_in
+
+    def _check_gtids(self, own: ReplicationSample, before: PromotionChoice | None) -> None:
+        """`before` must predate `own`, or a healthy replica could seem to be ahead."""
+        server = self._server
+        if not (isinstance(server, MariadbServer) and before):
+            return
+        if self._service.status == "promoted" and not own.is_detached:
+            others = (x.sample.received for x in before.instances.values() if x.sample)
+            self._gtids.observe(own.received, server.own_writes, merged(*others))
 
     def _check_origin(self, sample: ReplicationSample) -> bool:
         """Return True if this replica must lose its rank."""

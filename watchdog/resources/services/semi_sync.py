@@ -45,11 +45,13 @@ STATEMENTS: Final = {
 DOMAINS: Final = """SELECT CONCAT(@@gtid_binlog_pos, ',', @@gtid_slave_pos) AS written,
   @@global.gtid_domain_id AS own"""
 """The binary log of a rebuilt server lacks the domains that have had no commit since."""
-SKIP: Final = """SET GLOBAL rpl_semi_sync_master_enabled = OFF;
-SET gtid_domain_id = {domain}; SET gtid_seq_no = {number}; FLUSH QUERY CACHE;
+HOLE: Final = "SET gtid_domain_id = {domain}; SET gtid_seq_no = {number}; FLUSH QUERY CACHE"
+"""FLUSH is logged, and changes no data. A single SET would check the number against the previous
+domain."""
+SKIP: Final = f"""SET GLOBAL rpl_semi_sync_master_enabled = OFF;
+{HOLE};
 SET GLOBAL rpl_semi_sync_master_enabled = ON"""
-"""FLUSH is logged, and changes no data. The OCF agent turns the wait on only in its start.
-A single SET would check the number against the previous domain."""
+"""The OCF agent turns the wait on only in its start."""
 
 
 async def skip_gtids(server: MariadbServer, seen: Iterable[str] = ()) -> None:

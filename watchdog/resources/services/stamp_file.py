@@ -34,13 +34,14 @@ def read(path: Path, owner: str) -> DataStamp:
         return DataStamp()
     try:
         found = json.loads(os.read(descriptor, SIZE_MAX))
-        numbers = found["serial"], found["generation"]
+        numbers, joined = (found["serial"], found["generation"]), found.get("joined", 0)
         extent = FileExtent(*found.get("extent", ()))
         cover = StampCover(*found.get("cover", ()))
-        if all(type(x) is int and 0 <= x < GENERATION_MAX // 2 for x in numbers + extent + cover):
+        counts = *numbers, joined, *extent, *cover
+        if all(type(x) is int and 0 <= x < GENERATION_MAX // 2 for x in counts):
             stamp = DataStamp(*numbers, is_source=found["is_source"] is True, extent=extent)
             stamp = stamp._replace(is_foreign=found.get("is_foreign") is True, cover=cover)
-            return stamp if found["owner"] == owner else DataStamp()
+            return stamp._replace(joined=joined) if found["owner"] == owner else DataStamp()
     except (ValueError, TypeError, KeyError, RecursionError):
         pass
     finally:
@@ -59,6 +60,8 @@ def write(path: Path, owner: str, stamp: DataStamp) -> None:
             os.fchown(file.fileno(), directory.st_uid, directory.st_gid)
         fields = {"owner": owner, **stamp._asdict()}
         del fields["modified_ms"]
+        if not stamp.joined:
+            del fields["joined"]
         print(json.dumps(fields), file=file, flush=True)
         os.fsync(file.fileno())
     new.replace(path)
@@ -74,7 +77,7 @@ def extent_of(index: Path) -> FileExtent:
     """
     try:
         if index.suffix != ".manifest":
-            with _open(index) as file:
+            with open_data_file(index) as file:
                 found = SNAPSHOT_TIME.search(file.read(SIZE_MAX) or b"")
                 return FileExtent(snapshot_s=int.from_bytes(found[1], "little") if found else 0)
         if not os.path.lexists(index):
@@ -97,7 +100,7 @@ def last_modified(index: Path) -> tuple[int, int]:
         paths.append(log[0])
     times_ms = [NEVER_SAVED_MS]
     for path in paths:
-        with _open(path) as file:
+        with open_data_file(path) as file:
             times_ms.append(os.fstat(file.fileno()).st_mtime_ns // 1_000_000)
     return zlib.crc32(os.fsencode(os.path.realpath(index))), max(times_ms)
 
@@ -117,7 +120,7 @@ def read_stopped(plan: ServicePlan, owner: str) -> DataStamp:
 
 def last_log(manifest: Path) -> tuple[Path, int] | None:
     """Return the file that Redis appends to, and its number. Raises OSError."""
-    with _open(manifest) as file:
+    with open_data_file(manifest) as file:
         entries = LOG_ENTRY.findall(file.read(MANIFEST_SIZE_MAX) or b"")
     if not entries:
         return None
@@ -126,13 +129,13 @@ def last_log(manifest: Path) -> tuple[Path, int] | None:
 
 
 def _synced_size(path: Path) -> int:
-    with _open(path) as file:
+    with open_data_file(path) as file:
         size = os.fstat(file.fileno()).st_size
         os.fdatasync(file.fileno())
     return size
 
 
-def _open(path: Path) -> BinaryIO:
+def open_data_file(path: Path) -> BinaryIO:
     def opener(name: str, flags: int) -> int:
         return os.open(name, flags | os.O_NOFOLLOW | os.O_NONBLOCK)
 

@@ -10,7 +10,7 @@ from lifecheck.probes import outcomes
 from watchdog.log.writer import LogWriter
 from watchdog.observation import Unknown
 from watchdog.resources.services import stamp_file
-from watchdog.resources.services.rules import last_write
+from watchdog.resources.services.rules import gtid_domains, last_write
 from watchdog.resources.services.rules.evidence import FIRST_SERIAL
 from watchdog.resources.services.rules.payload import DataRank
 from watchdog.resources.services.rules.planner import ServicePlanner
@@ -84,7 +84,7 @@ class StampKeeper:
             path = self._path = await self._files.stamp_path()
             stamp = await asyncio.to_thread(stamp_file.read, path, self._owner)
             if not (stamp.serial or self._rank.stamp):
-                await self._write(path, stamp := DataStamp(FIRST_SERIAL))
+                await self._write(path, stamp := DataStamp(FIRST_SERIAL, joined=stamp.joined))
             if (await self._files.extent()).is_before(stamp.extent):
                 # On disk too: the server's next save makes its files look new.
                 await self._write(path, stamp := DataStamp())
@@ -98,6 +98,22 @@ class StampKeeper:
         stamp = DataStamp(FIRST_SERIAL, is_foreign=True)
         await self._write(await self._files.stamp_path(), stamp)
         self._planner.apply(self._name, stamp)
+
+    async def note_check(self, primary: DataRank) -> None:
+        """Record that data without a rank can continue from `primary`; see `gtid_domains`."""
+        old, path = self._service.stamp, self._path
+        if self._rank.generation or not (path and isinstance(old, DataStamp)):
+            return
+        is_due = gtid_domains.must_note_check(old, self._service.replication, primary)
+        if not is_due or self._writing.locked():  # that could be a foreign mark
+            return
+        try:
+            await self._write(path, new := old._replace(joined=primary.generation))
+        except OSError as error:
+            self._log_failure(f"cannot write the stamp of {self._name}: {error}")
+            return
+        if self._service.stamp is old:  # else the server has restarted meanwhile
+            self._planner.apply(self._name, new)
 
     async def run(self) -> None:
         """Write a new stamp whenever the data of a live instance may have changed."""

@@ -10,7 +10,7 @@ from functools import partial
 from typing import NamedTuple
 
 from watchdog.plan.services import ServicePlan
-from watchdog.resources.services.rules import drbd
+from watchdog.resources.services.rules import drbd, gtid_domains
 from watchdog.resources.services.rules.rank import Instance, promotion_of
 from watchdog.resources.services.rules.state import ServiceState, has_all_of, is_ahead
 
@@ -45,7 +45,8 @@ def engine_of(service: ServiceState, *, ignores_scores: bool) -> Engine:
         return Engine(_by_position, AfterCrash.WRITES)
     if plan.lag_unit:
         after_crash = AfterCrash.POSITION if service.is_measured else AfterCrash.WRITES
-        return Engine(_mariadb if ignores_scores else _ocf_mariadb, after_crash)
+        compare = _mariadb if ignores_scores else _ocf_mariadb
+        return Engine(partial(_despite_reset, plan, compare), after_crash)
     if plan.is_drbd:
         return Engine(partial(_drbd, plan), AfterCrash.UNKNOWN)
     return Engine(lambda _one, _other: Order.UNKNOWN, AfterCrash.UNKNOWN)
@@ -90,6 +91,26 @@ def _ocf_mariadb(one: Instance, other: Instance) -> Order:
     """Released versions leave these cases to the scores, so `confirmed_commits` only waits."""
     is_scored = one.rank.is_live or is_restarted_primary(other)
     return _by_position(one, other) if is_scored else _mariadb(one, other)
+
+
+def _despite_reset(
+    plan: ServicePlan,
+    compare: Callable[[Instance, Instance], Order],
+    one: Instance,
+    other: Instance,
+) -> Order:
+    """Higher GTIDs prove nothing if they may be from before a reset of the primary (`gtid_reuse`).
+
+    A primary with a fallback may have committed without its replica before an unnoticed reset. That
+    primary has each acknowledged commit, because of `innodb_flush_log_at_trx_commit = 3`.
+    """
+    order = compare(one, other)
+    ahead, behind = (other, one) if order is Order.BEHIND else (one, other)
+    if gtid_domains.predates_reset(ahead.rank, behind.rank):
+        return Order.UNKNOWN
+    is_outdated = behind.rank.is_source and ahead.rank.generation < behind.rank.generation
+    is_in_doubt = plan.synchronous_fallback and is_outdated and order is not Order.EQUAL
+    return Order.UNKNOWN if is_in_doubt else order
 
 
 def _continues(other: Instance, one: Instance) -> bool:

@@ -6,6 +6,7 @@ from watchdog.resources.services.rules.admission import is_emptied
 from watchdog.resources.services.rules.blockers import Blocker, Cause
 from watchdog.resources.services.rules.choice import PromotionChoice
 from watchdog.resources.services.rules.comparison import AfterCrash, is_restarted_primary
+from watchdog.resources.services.rules.gtid_domains import predates_reset
 from watchdog.resources.services.rules.rank import promotion_of
 from watchdog.resources.services.rules.record import matches
 from watchdog.resources.services.rules.state import merged, missing, total
@@ -99,8 +100,11 @@ def _is_barred_ahead(choice: PromotionChoice, node: str) -> bool:
 
 
 def _has_lost_data(choice: PromotionChoice, node: str) -> bool:
+    """After a reset of its binary log, its position no longer shows what the replicas lack."""
     if (one := choice.instances.get(node)) is None:
         return False
+    if predates_reset(choice.rank, one.rank):
+        return True
     return not matches(choice.record, node, one.rank) or is_emptied(choice, node)
 
 

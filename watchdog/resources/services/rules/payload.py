@@ -112,15 +112,21 @@ class DataRank(NamedTuple):
     end: int = 0
     """The `total` of a position that includes all commits which it has confirmed by then."""
     recovered: int = 0
-    """The generation that followed the last restart of a MariaDB primary; see `gtid_domains`. This
-    and `domains` are sent and stored only if it is set, and not up to 0.5.0."""
+    """The generation that followed the last restart or reset of a MariaDB primary (`gtid_domains`).
+    This and `domains` are sent and stored only if it is set, and not up to 0.5.0."""
     domains: Mapping[str, int] = {}
-    """The GTID domains that it then had, each with the last `recovered` at which it was missing."""
+    """The GTID domains that it then had, each with the last `recovered` at which it was missing.
+    See also `gtid_domains.RESET`."""
+    origin: int = 0
+    """For a present or former MariaDB primary: where its binary log began (`gtid_reuse`). It is not
+    sent to the peers, and is stored only if it is set."""
 
     @property
     def trimmed(self) -> tuple[object, ...]:
         """The items without the optional ones at the end that are not set."""
-        return self if self.recovered else self[: -2 if self.ended else -4 if self.side else -5]
+        if self.origin:
+            return self
+        return self[: -1 if self.recovered else -3 if self.ended else -5 if self.side else -6]
 
 
 class ServiceRecord(NamedTuple):
@@ -549,7 +555,7 @@ def _row(items: list[Any]) -> ServiceRow:
 
 def _rank(row: list[Any]) -> DataRank:
     rank = DataRank(*_padded(DataRank(), row, RANK_ITEMS_MIN))
-    if not all(0 <= number <= GENERATION_MAX for number in rank[:-1]):
+    if not all(0 <= number <= GENERATION_MAX for number in rank if isinstance(number, int)):
         raise ValueError(row)
     return rank._replace(domains=_serials({**rank.domains}))
 

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from watchdog.observation import Unknown
-from watchdog.resources.services.rules import drbd, gtid_domains
+from watchdog.resources.services.rules import drbd, gtid_domains, gtid_reuse
 from watchdog.resources.services.rules.blockers import Blocker, quoted
 from watchdog.resources.services.rules.evidence import (
     LagLimit,
@@ -32,6 +32,7 @@ from watchdog.resources.services.rules.payload import (
 )
 from watchdog.resources.services.rules.state import (
     DataStamp,
+    LogStart,
     PeerDisks,
     Position,
     ReplicationSample,
@@ -200,7 +201,7 @@ def tracked(data: LocalData, facts: DataFacts) -> LocalData:
     rank = _with_stamp(_with_restarts(_with_news(data.rank, facts), data.role, facts), facts)
     rank = _with_successor(_with_tampering(rank, service), facts)
     if service.plan.engine == "mariadb":
-        rank = _with_domains(rank, facts)
+        rank = _with_domains(_with_reset(rank, service), facts)
     old, data = data.rank, data._replace(rank=rank, recorded=recorded)
     if service.plan.excludes_replicas:
         data = _with_peer_disks(data, facts)
@@ -263,6 +264,30 @@ def _with_tampering(rank: DataRank, service: ServiceState) -> DataRank:
     )
 
 
+def _with_reset(rank: DataRank, service: ServiceState) -> DataRank:
+    if not rank.generation:
+        return rank._replace(origin=0)
+    start = _log_start(rank, service)
+    if not rank.is_source:  # its position is in the log only until it applies a newer transaction
+        is_moot = start and not (start.has_own_writes or _has_begun_again(rank, service))
+        return rank._replace(origin=0) if is_moot else rank
+    is_reset = service.reading.reset_in == rank.generation or _has_begun_again(rank, service)
+    if is_reset:
+        rank = gtid_domains.after_reset(_advanced(rank, rank.generation + 1))._replace(origin=0)
+    return rank._replace(origin=gtid_reuse.next_origin(rank.origin, start)) if start else rank
+
+
+def _log_start(rank: DataRank, service: ServiceState) -> LogStart | None:
+    """The binary log of a restarted server counts only once its stamp has confirmed the rank."""
+    is_confirmed = rank.generation and rank.stamp and not unverified(service, rank)
+    return service.reading.log_start if is_confirmed and service.is_up else None
+
+
+def _has_begun_again(rank: DataRank, service: ServiceState) -> bool:
+    start = _log_start(rank, service)
+    return start is not None and gtid_reuse.has_begun_again(rank.origin, start)
+
+
 def _with_domains(rank: DataRank, facts: DataFacts) -> DataRank:
     service, own = facts.service, facts.service.replication
     if service.status != "running" or not own.is_known or unverified(service, rank):
@@ -273,7 +298,7 @@ def _with_domains(rank: DataRank, facts: DataFacts) -> DataRank:
         ranks = (rank, *others) if record.is_claim else (rank,)
         is_due = record.primary == facts.me and any(x.is_source and not x.is_live for x in ranks)
         return gtid_domains.noted(rank, own, record.generation + 1) if is_due else rank
-    if _has_discarded_domain(rank, facts):
+    if _cannot_continue(rank, facts):
         generation = 0 if service.has_foreign_data else rank.generation  # until the stamp says so
         return rank._replace(generation=generation, is_live=False, is_syncing=True)
     if service.has_foreign_data:
@@ -282,9 +307,22 @@ def _with_domains(rank: DataRank, facts: DataFacts) -> DataRank:
     return rank._replace(recovered=primary.recovered, domains=primary.domains)
 
 
-def _has_discarded_domain(rank: DataRank, facts: DataFacts) -> bool:
-    primary, own = facts.peers.get(facts.leader), facts.service.replication
-    return primary is not None and gtid_domains.has_discarded(rank, own, primary.rank)
+def cannot_continue(rank: DataRank, service: ServiceState, primary: DataRank) -> bool:
+    """Return True if this MariaDB replica would skip commits of `primary`, or apply some twice.
+
+    The rank outlasts a restore of the data. So without a generation, only the stamp counts.
+    """
+    has_lost_position = not rank.is_source and _has_begun_again(rank, service)
+    if isinstance(stamp := service.stamp, DataStamp):
+        if 0 < stamp.as_of < gtid_domains.last_reset(primary):
+            return True
+        rank = rank if rank.generation else DataRank(generation=stamp.as_of)
+    return has_lost_position or gtid_domains.has_discarded(rank, service.replication, primary)
+
+
+def _cannot_continue(rank: DataRank, facts: DataFacts) -> bool:
+    primary = facts.peers.get(facts.leader)
+    return primary is not None and cannot_continue(rank, facts.service, primary.rank)
 
 
 def _with_peer_disks(data: LocalData, facts: DataFacts) -> LocalData:
@@ -402,7 +440,7 @@ def _as_replica(data: LocalData, facts: DataFacts) -> tuple[DataRank, Role]:
         role = Orphaned(role.progress)
     else:
         return rank, Idle()
-    is_foreign = service.has_foreign_data or _has_discarded_domain(rank, facts)
+    is_foreign = service.has_foreign_data or _cannot_continue(rank, facts)
     if is_lagging or not rank.is_syncing or unverified(service, rank) or is_foreign:
         return rank, role
     generation = role.progress.reached(service.replication, rank)
@@ -419,7 +457,7 @@ def _kept_up(
         return rank, role
     # Only a promoted instance reports whom it has excluded.
     may_be_excluded = source.row.state != "promoted" and facts.service.plan.excludes_replicas
-    if not (has_stalled or may_be_excluded):
+    if not (has_stalled or may_be_excluded or gtid_domains.predates_reset(rank, source.rank)):
         return _advanced(rank, source.rank.generation, source.rank.stamp), role
     return rank, role if source.rank.generation == rank.generation else Orphaned(role.progress)
 

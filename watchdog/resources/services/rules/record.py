@@ -14,6 +14,7 @@ Versions up to 0.4.0 write no record. For their primaries one is *inferred* (`re
 from collections.abc import Mapping
 from enum import Enum, auto
 
+from watchdog.resources.services.rules.gtid_domains import last_reset
 from watchdog.resources.services.rules.payload import (
     DataRank,
     RecordCopy,
@@ -90,7 +91,9 @@ def certainty(
 
 def matches(record: ServiceRecord, node: str, rank: DataRank) -> bool:
     """Return True if the instance on `node` has the data that `record` describes."""
-    if rank.generation > record.generation:
+    # A restarted primary begins a generation when it finds its binary log reset, whatever its data.
+    is_reset = not rank.is_live and last_reset(rank) == rank.generation == record.generation + 1
+    if rank.generation > record.generation and not is_reset:
         return True
     is_listed = record.lists(node) and rank.generation >= record.oldest
     if rank.is_live:

@@ -142,6 +142,13 @@ class DataStamp(NamedTuple):
     cover: StampCover = StampCover()
     modified_ms: int = 0
     """When the files of the stopped server were last modified, or 0. This is not stored."""
+    joined: int = 0
+    """For a MariaDB replica without a rank: the primary's generation when it passed a check."""
+
+    @property
+    def as_of(self) -> int:
+        """The last generation to whose history the data is known to belong; 0 if none."""
+        return max(self.generation, self.joined)
 
 
 def written_by(server_id: int, position: Position) -> int:
@@ -157,8 +164,8 @@ def missing(wanted: Position, present: Position) -> int:
     absent = {key: count for key, count in wanted.items() if present.get(key, 0) < count}
     if not absent:
         return 0
-    ends = _ends(present)
-    return sum(max(1, end - ends.get(domain, 0)) for domain, end in _ends(absent).items())
+    ends = domain_ends(present)
+    return sum(max(1, end - ends.get(domain, 0)) for domain, end in domain_ends(absent).items())
 
 
 def has_diverged(source: Position, present: Position, *, is_redis: bool) -> bool:
@@ -170,7 +177,7 @@ def has_diverged(source: Position, present: Position, *, is_redis: bool) -> bool
     """
     if is_redis:
         return not source.keys() <= present.keys()
-    ends = _ends(present)
+    ends = domain_ends(present)
     return any(
         present.get(key, 0) < count <= ends.get(key.partition("-")[0], 0)
         for key, count in source.items()
@@ -185,7 +192,7 @@ def has_all_of(one: ReplicationSample, other: ReplicationSample) -> bool:
 
 
 def total(position: Position) -> int:
-    return sum(_ends(position).values())
+    return sum(domain_ends(position).values())
 
 
 def is_ahead(one: ReplicationSample, other: ReplicationSample) -> bool:
@@ -195,7 +202,7 @@ def is_ahead(one: ReplicationSample, other: ReplicationSample) -> bool:
     return is_comparable and ours > theirs and other.lacks(one.received) > 0
 
 
-def _ends(position: Position) -> dict[str, int]:
+def domain_ends(position: Position) -> dict[str, int]:
     """Return the highest counter in `position` for each replication domain."""
     return {
         key.partition("-")[0]: position[key] for key in sorted(position, key=position.__getitem__)
@@ -268,6 +275,17 @@ class Failures(NamedTuple):
     """Replaces `retry_ms` while the clients of a Redis or MariaDB cannot write without it."""
 
 
+class LogStart(NamedTuple):
+    """Where the GTIDs in the binary log of MariaDB begin; see `gtid_reuse`."""
+
+    origins: tuple[int, ...]
+    """When the last consecutive files that no GTID precedes were created, in their order."""
+    is_empty: bool
+    """The server has logged no GTID."""
+    has_own_writes: bool = False
+    """It is the author of the last transaction in a domain."""
+
+
 class ServerReading(NamedTuple):
     sample: ReplicationSample = ReplicationSample()
     sampled_ms: int = 0
@@ -284,6 +302,9 @@ class ServerReading(NamedTuple):
     """One script has kept Redis from serving, at least from this time until `sampled_ms`."""
     is_tampered: bool = False
     """See `tampering`. It stays set until the instance has lost its rank."""
+    reset_in: int = 0
+    """The generation in which the GTIDs of this MariaDB primary last decreased (`gtid_reuse`)."""
+    log_start: LogStart | None = None
     obstacle: Obstacle | None = None
     """The parts of the sample's `why`, if they are known. They are not sent to the peers."""
 

@@ -18,6 +18,11 @@ def test_a_stamp_counts_only_for_the_node_that_wrote_it(tmp_path):
     assert (stamp_file.read(path, "a"), stamp_file.read(path, "b")) == (STAMP, DataStamp())
 
 
+def test_the_start_of_a_first_sync_is_stored_even_without_a_serial_number(tmp_path):
+    stamp_file.write(path := tmp_path / "a.stamp", "a", DataStamp(joined=7))
+    assert stamp_file.read(path, "a") == DataStamp(joined=7)
+
+
 @pytest.mark.parametrize("data", [b"", b"\xff", b"[" * 2000, b'{"serial": 1.5, "generation": 1}'])
 def test_a_damaged_stamp_does_not_count_as_missing(tmp_path, data):
     (tmp_path / "a.stamp").write_bytes(data)

@@ -85,6 +85,12 @@ def test_the_side_of_a_former_primary_survives_encoding() -> None:
     assert read(stored.text) == stored
 
 
+@pytest.mark.parametrize("field", ["side", "ended", "recovered", "origin"])
+def test_each_optional_item_of_a_rank_survives_encoding(field) -> None:
+    stored = ServicesPayload(ranks={"a": DataRank(5)._replace(**{field: 7})})
+    assert read(stored.text) == stored
+
+
 @pytest.mark.parametrize("hung", [[], ["hung"]])
 @pytest.mark.parametrize("stray", [[], ["stray"]])
 def test_the_words_that_replace_a_payload_are_decoded(hung, stray) -> None:

@@ -16,6 +16,7 @@ from tests.unit.watchdog.resources.services.rules.guards.support import (
 )
 from tests.unit.watchdog.resources.services.rules.guards.test_builtin import mariadb
 from watchdog.resources.services.rules.confirmed_commits import loss, must_skip_gtids, wait
+from watchdog.resources.services.rules.gtid_domains import RESET
 from watchdog.resources.services.rules.payload import ServiceRecord
 
 
@@ -72,3 +73,9 @@ def test_the_promotion_of_redis_reports_a_loss_only_if_it_lacks_writes():
 
     assert text(8) == ""
     assert "lost at least 2 bytes" in text(10)
+
+
+def test_a_primary_without_its_binary_log_does_not_vouch_for_a_replica():
+    former = restarted(G + 1, at(0), is_source=True, recovered=G + 1, domains={RESET: G + 1})
+    assert cause(wait(mariadb(live(G, at(8)), former, absent="c"))) == "NODES_ABSENT"
+    assert not wait(mariadb(live(G, at(8)), former, live(G, at(8))))
