@@ -779,6 +779,22 @@ def test_only_the_first_release_of_a_tenure_makes_a_reservation() -> None:
     assert voter.reserve is None
 
 
+@pytest.mark.parametrize(("reason", "is_kept"), [("check failed", False), ("", True)])
+def test_a_resignation_ends_a_reservation_but_a_lost_election_does_not(reason, is_kept):
+    voter = voter_of()
+    voter.release(release("b", successor="c"), READY)
+    voter.release(replace(release("c"), reason=reason), READY)
+    assert (voter.reserve is not None) == is_kept
+
+
+def test_a_late_copy_of_a_resignation_does_not_end_a_later_reservation() -> None:
+    voter, resignation = voter_of(), replace(release("c"), reason="check failed")
+    voter.release(resignation, READY)
+    voter.release(release("b", successor="c"), READY)
+    voter.release(resignation, READY)
+    assert voter.reserve is not None
+
+
 def test_a_release_makes_no_reservation_while_another_promise_stands() -> None:
     """The voter is not free."""
     voter = granted(voter_of())
