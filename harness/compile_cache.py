@@ -17,7 +17,6 @@ import runpy
 import subprocess
 import sys
 import sysconfig
-import typing
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -25,7 +24,7 @@ from types import CodeType
 from typing import Any, Final
 
 from harness import compile_cache_hook
-from harness.compile_cache_hook import Entries
+from harness.compile_cache_hook import FORWARD_REF_MODULE, Entries
 
 PREFIX: Final = "compile_cache_"
 PROGRAMS: Final = (
@@ -73,12 +72,12 @@ def record(modules: Iterable[str]) -> Entries:
 
     def compile_recorded(pattern: str | bytes, flags: int = 0) -> object:
         compiled = compile_pattern(pattern, flags)
-        entries[pattern, flags] = marshal.dumps(made.pop())
+        entries[pattern, int(flags)] = marshal.dumps(made.pop())
         return compiled
 
     vars(dataclasses)["exec"], vars(collections)["eval"] = recording(exec), recording(eval)
     compiler.compile, _sre.compile = compile_recorded, make_recorded
-    vars(typing)["compile"] = compile_text
+    vars(importlib.import_module(FORWARD_REF_MODULE))["compile"] = compile_text
     re.purge()
     for module in IMPORTED_ALREADY:
         runpy.run_path(str(importlib.import_module(module).__file__))

@@ -17,6 +17,8 @@ Entries = dict[tuple[str | bytes, str | int], bytes]
 """Marshalled results, by the text and its mode or flags."""
 IMPORTED_OBJECTS = 150_000
 """The allocation threshold of the first garbage collection."""
+FORWARD_REF_MODULE = "annotationlib" if sys.version_info >= (3, 14) else "typing"
+"""The module that compiles annotations which are written as strings."""
 
 
 def postpone_first_collection() -> None:
@@ -62,7 +64,7 @@ class ImportWatcher:
     def find_spec(self, *_: object) -> None:
         if module := sys.modules.get("dataclasses"):
             vars(module)["exec"] = self._exec
-        if module := sys.modules.get("typing"):
+        if module := sys.modules.get(FORWARD_REF_MODULE):
             vars(module)["compile"] = self._compile
 
 

@@ -18,24 +18,24 @@ NOT_UNDER_MAKE = {k: v for k, v in os.environ.items() if k not in {"MAKEFLAGS", 
 """`make test` runs these tests, and a make inside of another one prints more."""
 
 
-def install(root: Path) -> None:
+def install(root: Path, python: str = "") -> None:
     subprocess.run(
         ["make", "-s", "install", f"DESTDIR={root}"],
         cwd=REPOSITORY,
         capture_output=True,
         timeout=INSTALL_S,
         check=True,
-        env=installing(),
+        env=installing(python),
     )
 
 
 @cache
-def installing() -> dict[str, str]:
+def installing(python: str = "") -> dict[str, str]:
     """The environment for `make install`: the libraries come from a directory that is kept.
 
     Several tests install, and a package index may take a minute each time.
     """
-    python = _everybodys_python()
+    python = python or everybodys_python()
     lock = REPOSITORY / "requirements.lock"
     ask = [python, "-c", "import sys; print(sys.implementation.cache_tag)"]
     tag = subprocess.run(ask, check=True, capture_output=True, text=True).stdout.strip()
@@ -58,7 +58,7 @@ def installing() -> dict[str, str]:
     }
 
 
-def _everybodys_python() -> str:
+def everybodys_python() -> str:
     """A Python that the service's own user can run, too, so not one in a home directory."""
     own = str(Path(sys._base_executable).resolve())  # type: ignore[attr-defined]
     everybodys = (path for path in (own, *PYTHONS) if not path.startswith(("/root/", "/home/")))

@@ -24,6 +24,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from harness.disks import mounted
+from harness.staging import everybodys_python
 from tests.suites import durations
 from tests.support import REPOSITORY
 
@@ -52,6 +53,8 @@ class Newcomer(NamedTuple):
     uid: int
     prefix: tuple[str, ...]
     kept: str
+    has_our_python: bool = False
+    """Otherwise it has the system's `python3`, which may be an older version."""
 
 
 NEWCOMERS: Final = {
@@ -69,6 +72,7 @@ NEWCOMERS: Final = {
             *WITH_DOCKER_CAPABILITIES,
         ),
         "raw sockets|switching users|shellcheck",
+        has_our_python=True,
     ),
     "capabilities": Newcomer(0, WITH_DOCKER_CAPABILITIES, "VIP|partition|raw sockets|shellcheck"),
 }
@@ -126,9 +130,9 @@ def search_path() -> str:
     )
 
 
-def shares_python() -> bool:
-    """Return whether a newcomer's `python3` can use the wheels of this one."""
-    ask = ["python3", "-c", "import sys; print(sys.implementation.cache_tag)"]
+def shares_wheels(python: str) -> bool:
+    """Return whether a newcomer's `python` can use the wheels of this interpreter."""
+    ask = [python, "-c", "import sys; print(sys.implementation.cache_tag)"]
     tag = subprocess.check_output(ask, env={"PATH": search_path()}, text=True)
     return tag.strip() == sys.implementation.cache_tag
 
@@ -137,7 +141,7 @@ def make(newcomer: Newcomer, clone: Path, *arguments: str, variables: Sequence[s
     """Run make in the clone, and pass its output on. Exit unless it ends as it should."""
     environment = {name: text for name, text in os.environ.items() if not name.startswith("MAKE")}
     environment.pop(durations.VARIABLE, None)  # a newcomer may not write that file
-    environment.pop("PYTHON", None)  # a newcomer has the `python3` of the PATH
+    environment.pop("PYTHON", None)  # only `variables` may name one
     settings = [f"HOME={clone.parent}", f"PATH={search_path()}", *variables]
     command = [
         *newcomer.prefix,
@@ -210,10 +214,12 @@ def main() -> None:
         subprocess.run([*git, REPOSITORY, clone], check=True, umask=0o077)
         copy_caches(clone)
         page = Path(home, "wheels.html")
-        pip_variables = link_wheels(REPOSITORY, page) if shares_python() else []
+        python = everybodys_python() if newcomer.has_our_python else "python3"
+        variables = [f"PYTHON={python}"] if newcomer.has_our_python else []
+        pip_variables = link_wheels(REPOSITORY, page) if shares_wheels(python) else []
         subprocess.run(["chown", "-R", f"{newcomer.uid}:{newcomer.uid}", home], check=True)
-        make(newcomer, clone, "demo", variables=pip_variables)
-        make(newcomer, clone, "test", *sys.argv[2:])
+        make(newcomer, clone, "demo", variables=variables + pip_variables)
+        make(newcomer, clone, "test", *sys.argv[2:], variables=variables)
 
 
 if __name__ == "__main__":

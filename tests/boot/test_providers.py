@@ -5,6 +5,7 @@ import os
 import ssl
 from contextlib import ExitStack
 
+from harness import staging
 from harness.clouds import TOKEN, aws_cloud, hetzner_cloud, serve
 from harness.hosts import create_hosts
 from harness.name_servers import name_server
@@ -21,7 +22,9 @@ cat /run/api.crt >> /etc/ssl/certs/ca-certificates.crt
 """
 
 
-def test_an_installed_node_claims_an_address_from_each_provider(tmp_path, stage):
+def test_an_installed_node_claims_an_address_from_each_provider(tmp_path, tmp_path_factory):
+    stage = tmp_path_factory.mktemp("stage")
+    staging.install(stage, "/usr/bin/python3")  # no other Python finds the distribution's libraries
     with ExitStack() as stack:
         hosts = stack.enter_context(create_hosts(["alpha"]))
         hetzner = stack.enter_context(hetzner_cloud(hosts))

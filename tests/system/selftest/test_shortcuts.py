@@ -28,7 +28,8 @@ print(len([text for text in texts if "abscissa" in str(text) and "import" not in
 print(Point(1), Point(1) == Point(1, 2), Pair(1, 2), word, word.match("ÄB").groupdict())
 """
 SAMPLE = """
-import collections, dataclasses, re
+import collections, dataclasses, re, typing
+reference = typing.ForwardRef("abscissa | None").__forward_code__
 Point = dataclasses.make_dataclass("Point", ["abscissa", ("y", int, 2)], frozen=True, slots=True)
 Pair = collections.namedtuple("Pair", "abscissa y")
 word = re.compile("(?P<abscissa>ä)b", re.IGNORECASE)
@@ -46,7 +47,7 @@ def test_the_compile_cache_replaces_compilations_and_changes_no_result(tmp_path,
         return subprocess.check_output(command, text=True, stderr=subprocess.STDOUT).splitlines()
 
     count, result = run()
-    assert int(count) >= 3
+    assert int(count) >= 4
     with compile_cache.installed(site, ["sample"]):
         assert run() == ["0", result]
         (site / "sample.py").write_text(SAMPLE.replace("abscissa y", "abscissa ordinate"))
