@@ -17,8 +17,11 @@ from harness.deadlines import SHORT_STALL_MS, STALL_MS, TooSlowError, daemon_log
 from harness.safety import UNSAFE, broken_now, is_broken
 from tests.suites.summaries import Kind
 from tests.system.stall_sampler import Sampler, Stall
+from watchdog.cli.demo.lab import LabError
 
 LINE_MAX: Final = 300
+FAILED_CHECKS: Final = (AssertionError, LabError)
+"""The harness raises LabError if a program fails, as a backup does when the primary is stopped."""
 
 
 def retry_reason(failure: BaseException | None, stall: Stall, logged: str) -> str:
@@ -31,7 +34,7 @@ def retry_reason(failure: BaseException | None, stall: Stall, logged: str) -> st
         return ""
     if is_timeout(failure) and stall.ms >= needed_ms:
         return f"{stall}, and {type(failure).__name__}: {failure}".splitlines()[0][:LINE_MAX]
-    if isinstance(failure, AssertionError) and logged and stall.ms >= SHORT_STALL_MS:
+    if isinstance(failure, FAILED_CHECKS) and logged and stall.ms >= SHORT_STALL_MS:
         return f"{stall}, and a daemon logged: {logged}"[:LINE_MAX]
     return ""
 

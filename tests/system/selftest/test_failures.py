@@ -18,7 +18,7 @@ from tests.support import REPOSITORY
 from tests.system.__main__ import RETRIES_MAX, run
 from tests.system.failures import retry_reason
 from tests.system.stall_sampler import Sample, Sampler, Stall, lost_ms
-from watchdog.cli.demo.lab import TooLateError
+from watchdog.cli.demo.lab import LabError, TooLateError
 
 CONFTEST: Final = """
 from functools import partial
@@ -292,6 +292,7 @@ with Sampler(dict, id) as sampler:
         (TimeoutError(), STALL_MS),
         (subprocess.TimeoutExpired("quorumdog", 40), STALL_MS),
         (AssertionError(), SHORT_STALL_MS),
+        (LabError("pgbackrest: server closed the connection unexpectedly"), SHORT_STALL_MS),
     ],
 )
 def test_a_retry_needs_a_stall_that_is_long_enough_for_the_failure(failure, needed_ms) -> None:
@@ -303,6 +304,7 @@ def test_a_failed_assertion_is_excused_only_by_a_stall_that_the_daemon_also_repo
     """Other exceptions are final even then."""
     stall = Stall(9000, "CPU steal")
     assert not retry_reason(AssertionError(), stall, "")
+    assert not retry_reason(LabError(), stall, "")
     for final in (None, ImportError(), pytest.skip.Exception("no tool"), SafetyViolation()):
         assert not retry_reason(final, stall, "event=lease_lost")
 
