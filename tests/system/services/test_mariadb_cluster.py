@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from harness.processes import binary
+from harness.safety import expect_rows, expect_safe
 from tests.system.operator_actions import quorumdog
 from tests.system.postgresql.test_readiness import frozen
 from tests.system.services.mariadb_deadlock import deadlock
@@ -257,7 +258,7 @@ def reconnect(lab, primary, replica):
 def rows_after_a_crash(lab, primary):
     kill(lab, primary, "/run/db.pid")
     lab.wait(lambda: as_client(lab, "INSERT INTO t VALUES (9); SELECT 'committed'"))
-    return {*as_client(lab, ROWS).split(",")}
+    return sorted(int(row) for row in as_client(lab, ROWS).split(","))
 
 
 def last_gtid(lab, node):
@@ -276,7 +277,7 @@ def test_a_replica_that_finds_its_gtid_in_a_reset_binary_log_is_not_promoted():
         reconnect(lab, first, second)
         lab.wait(lambda: "4" in as_client(lab, ROWS, second, "127.0.0.1"))  # without an error
         lab.wait(lambda: "its rows may differ" in str(lab.status(first)["failover"]))
-        assert rows_after_a_crash(lab, first) >= {"1", "2", "3", "4"}
+        expect_rows({1, 2, 3, 4}, rows_after_a_crash(lab, first))
         lab.cluster.expect_one_holder()
 
 
@@ -289,7 +290,7 @@ def test_an_outdated_replica_is_not_promoted_after_a_reset_that_no_runner_has_se
             as_root(lab, first, "RESET MASTER; INSERT INTO app.t VALUES (3)")
             os.kill(server, signal.SIGSTOP)
         reconnect(lab, first, second)
-        assert rows_after_a_crash(lab, first) >= {"1", "2", "3"}
+        expect_rows({1, 2, 3}, rows_after_a_crash(lab, first))
         lab.wait(lambda: last_gtid(lab, first) > last_gtid(lab, second))
         lab.cluster.expect_one_holder()
 
@@ -306,7 +307,7 @@ def test_a_new_runner_notices_a_reset_after_which_the_gtids_have_caught_up():
         lab.wait(lambda: "4" in as_client(lab, ROWS, second, "127.0.0.1"))  # without an error
         lab.wait(lambda: "its rows may differ" in str(lab.status(first)["failover"]))
         assert lab.cluster.log(first).count("event=service_binlog_reset") == 1
-        assert rows_after_a_crash(lab, first) >= {"1", "2", "4"}
+        expect_rows({1, 2, 4}, rows_after_a_crash(lab, first))
         lab.cluster.expect_one_holder()
 
 
@@ -333,8 +334,8 @@ def test_a_former_primary_whose_binary_log_was_deleted_is_not_promoted(has_caugh
         boot(lab, second)
         lab.wait(lambda: as_client(lab, ROWS, second, "127.0.0.1") == "1,2,2")
         lab.wait(lambda: "its rows may differ" in str(lab.status(first)["failover"]))
-        rows_after_a_crash(lab, first)
-        assert as_client(lab, ROWS) == "1,2,9"
+        rows = rows_after_a_crash(lab, first)
+        expect_safe(rows == [1, 2, 9], f"the primary serves the rows {rows}")
         lab.cluster.expect_one_holder()
 
 
@@ -354,7 +355,7 @@ def test_a_replica_whose_first_sync_began_before_a_reset_is_not_promoted():
         as_root(lab, first, "SET sql_log_bin = 0; ALTER USER repl ACCOUNT UNLOCK")
         lab.wait(lambda: "4" in as_client(lab, ROWS, second, "127.0.0.1"))  # without an error
         lab.wait(lambda: "its rows may differ" in str(lab.status(first)["failover"]))
-        assert rows_after_a_crash(lab, first) >= {"1", "2", "4"}
+        expect_rows({1, 2, 4}, rows_after_a_crash(lab, first))
         lab.cluster.expect_one_holder()
 
 
@@ -377,5 +378,5 @@ def test_a_replica_restored_from_a_snapshot_that_predates_a_reset_is_not_promote
         reconnect(lab, first, second)
         lab.wait(lambda: "4" in as_client(lab, ROWS, second, "127.0.0.1"))  # without an error
         lab.wait(lambda: "its rows may differ" in str(lab.status(first)["failover"]))
-        assert rows_after_a_crash(lab, first) >= {"1", "2", "4"}
+        expect_rows({1, 2, 4}, rows_after_a_crash(lab, first))
         lab.cluster.expect_one_holder()
