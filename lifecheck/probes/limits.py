@@ -89,6 +89,8 @@ def _settle(future: "asyncio.Future[T]", settle: Callable[[], object]) -> None:
 
 SEARCH_BUDGET_MS: Final = 50
 TOO_SLOW: Final = f"the pattern takes longer than {SEARCH_BUDGET_MS} ms of CPU: make it simpler"
+_LEADING_WILDCARD: Final = re.compile(r"(?P<before>\A(\(\?[a-z]+\))?|\|)\.\*(?!\+)\??")
+"""`.*` or `.*?` at the start of a pattern, after its flags, or after `|`."""
 
 
 class TooSlowError(Exception):
@@ -99,7 +101,8 @@ class BoundedPattern:
     def __init__(self, text: str) -> None:
         self.text = text
         try:
-            self._compiled = re.compile(text, re.MULTILINE)
+            re.compile(text)  # errors refer to the pattern as it was written
+            self._compiled = re.compile(_without_leading_wildcards(text), re.MULTILINE)
         except (re.error, RecursionError, OverflowError) as error:
             raise ValueError(f"pattern {text!r}: {error}") from None
 
@@ -116,6 +119,22 @@ class BoundedPattern:
 
     def _first_match(self, texts: Iterable[str]) -> str | None:
         return next((text for text in texts if self._compiled.search(text)), None)
+
+
+def _without_leading_wildcards(pattern: str) -> str:
+    """Remove `.*` from the start of each top-level alternative.
+
+    It cannot change whether a search matches, but takes time quadratic in the line length.
+    """
+
+    def shorten(found: re.Match[str]) -> str:
+        try:
+            re.compile(pattern[: found.start()])
+        except re.error:  # the `|` is escaped, or inside a group or a set
+            return found[0]
+        return found["before"]
+
+    return _LEADING_WILDCARD.sub(shorten, pattern)
 
 
 class _CpuTimer:

@@ -1,5 +1,7 @@
 """Searches for patterns have a time limit."""
 
+import itertools
+import re
 import signal
 import threading
 
@@ -28,6 +30,31 @@ def test_a_pattern_that_backtracks_forever_is_aborted() -> None:
         BoundedPattern(EVIL).search("a" * 40 + "b")
 
 
+@pytest.mark.parametrize(
+    "pattern",
+    [".*PANIC.*", ".*?PANIC", "(?i).*panic", ".*(FATAL|PANIC).*", ".*FATAL.*|.*PANIC.*"],
+)
+def test_a_leading_wildcard_does_not_slow_the_search_of_a_long_line(pattern: str) -> None:
+    """Searched as written, these patterns would need over ten seconds for the first line."""
+    line = "x" * 100_000
+    assert BoundedPattern(pattern).first_of([line, line + "PANIC"]) == line + "PANIC"
+
+
+@pytest.mark.parametrize(
+    "pattern",
+    [
+        *(".*", ".*a", ".*?a", ".*+a", ".+a", r"\.*a", ".*^a", ".*(?<=a)b", "(?s).*a", "a|.*"),
+        *("^a|.*b$", "a(b|.*a)", "^[a|.*]$", "^[]|.*]$", r"a\|.*b", r"^a\\|.*b", r".*(a)\1"),
+    ],
+)
+def test_a_pattern_with_wildcards_matches_the_same_texts_as_in_python(pattern: str) -> None:
+    subject = BoundedPattern(pattern)
+    for length in range(5):
+        for text in map("".join, itertools.product("ab|.\n", repeat=length)):
+            expected = text if re.search(pattern, text, re.MULTILINE) else None
+            assert subject.search(text) == expected
+
+
 def test_a_search_leaves_the_signal_as_it_was() -> None:
     """A timer that is left running would end the process later, without a visible reason."""
     before = signal.getsignal(signal.SIGVTALRM)
@@ -47,7 +74,7 @@ def test_another_thread_may_search_too_without_the_bound() -> None:
     assert found == ["abc"]
 
 
-@pytest.mark.parametrize("text", ["(", "[", "a{2,1}", "(?P<x"])
+@pytest.mark.parametrize("text", ["(", "[", "a{2,1}", "(?P<x", ".*(?i)a"])
 def test_error_for_an_invalid_pattern_names_it(text: str) -> None:
     """A configuration may have many patterns."""
     with pytest.raises(ValueError, match="pattern"):
