@@ -78,17 +78,18 @@ class RedisAgent(Agent):
         self._server.start()
         await self.demote()
 
-    async def demote(self) -> None:
+    async def demote(self, *, is_master_hidden: bool = False) -> None:
         """Follow the last master if any is active, and wait for the link without a limit."""
         run, source = self._server.process, self._last_primary
         if not (run.link and run.source is source):
-            self._server.follow(source if " Promoted" in self._files.cluster else None)
+            is_active = " Promoted" in self._files.cluster and not is_master_hidden
+            self._server.follow(source if is_active else None)
         while run.source and not run.link:  # noqa: ASYNC110
             await asyncio.sleep(1)
 
     async def notify(self, event: CloneEvent) -> None:
         if event[:2] in (("post", "demote"), ("post", "promote")) and not self._server.is_primary:
-            await self.demote()
+            await self.demote(is_master_hidden=event.operation == "demote")  # as by our crm_mon
 
 
 class MysqlAgent(Agent):
