@@ -38,6 +38,7 @@ ENGINES = {
     "successor damaged": MARIADB,
     "all data lost": MYSQL,
     "machine snapshot": REDIS,
+    "snapshot before a reinstallation": REDIS,
     "witness forgets": REDIS,
     "replica forgets": REDIS,
     "switchover while promoting": REDIS,

@@ -381,6 +381,29 @@ def machine_snapshot(world: ServiceWorld) -> None:
     world.wait_until(lambda: world.primary, 3 * TAKEOVER_NS)
 
 
+def snapshot_before_reinstallation(world: ServiceWorld) -> None:
+    """The serial numbers of the stamp have restarted, so the snapshot has the higher one."""
+    server, other = _roles(world)
+    snapshot = server.data.copy()
+    snapshot.stamp = snapshot.stamp._replace(serial=86_400)  # as after a day of writes
+    world.take_backups()
+    server.machine.lose_power()
+    assert world.wait_until(lambda: world.primary is other, TAKEOVER_NS)
+    faults.damage(world, server, faults.reinstalled_machine)
+    server.machine.power_on()
+    world.expect_service()
+    world.take_backups()
+    other.machine.command(Command.SWITCHOVER)
+    assert world.wait_until(lambda: world.primary is server, TAKEOVER_NS)
+    world.take_backups()
+    world.backups[server] = snapshot
+    for machine in (other.machine, server.machine):
+        machine.lose_power()
+    faults.damage(world, server, faults.restored_directory)
+    server.machine.power_on()
+    world.wait_until(lambda: world.primary, 3 * TAKEOVER_NS)
+
+
 def voter_forgets(world: ServiceWorld) -> None:
     """The only other voter that knows of an outdated replica loses its state files."""
     primary, outdated, *_ = _roles(world)
@@ -462,6 +485,7 @@ _AFTER_FORMATION: Final = {
     "older files rewritten": Scenario(older_files_rewritten),
     "all data lost": Scenario(all_data_lost),
     "machine snapshot": Scenario(machine_snapshot),
+    "snapshot before a reinstallation": Scenario(snapshot_before_reinstallation),
     "witness forgets": Scenario(voter_forgets),
     "replica forgets": Scenario(voter_forgets, "3"),
     **{

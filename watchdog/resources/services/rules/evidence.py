@@ -45,6 +45,8 @@ def verified(rank: DataRank, stamp: DataStamp) -> DataRank:
 
     A rank that expects no stamp, as those of version 0.4.0, stays valid.
     """
+    if _predates_reinstallation(stamp, rank):
+        rank = rank._replace(stamp=stamp.serial + 1)  # so that it stays outdated
     if stamp.serial < rank.stamp:
         return rank._replace(generation=0, is_source=False)
     if stamp.serial <= FIRST_SERIAL:
@@ -58,6 +60,14 @@ def verified(rank: DataRank, stamp: DataStamp) -> DataRank:
     if is_forgotten:
         return rank._replace(source_stamp=stamp.serial if stamp.is_source else 0)
     return rank._replace(stamp=stamp.serial)
+
+
+def _predates_reinstallation(stamp: DataStamp, rank: DataRank) -> bool:
+    """Serial numbers restart with a new installation, so an old snapshot can have a higher one.
+
+    Of the later stamps, only the very next may have been begun before the generation of `rank`.
+    """
+    return 0 < rank.stamp < stamp.serial - 1 and stamp.generation < rank.generation
 
 
 class Mark(NamedTuple):

@@ -152,6 +152,25 @@ def test_a_stamp_voids_confirms_or_restores_a_rank():
     assert verified(DataRank(), DataStamp(6, 8, is_source=True)) == recovered
 
 
+def test_a_later_stamp_of_an_earlier_generation_voids_the_rank_for_good():
+    rank, snapshot = DataRank(7, 7, is_source=True, stamp=5), DataStamp(7, 6, is_source=True)
+    voided = verified(rank, snapshot)
+    assert voided == verified(voided, snapshot) == DataRank(0, 7, stamp=8)
+
+
+@pytest.mark.parametrize(
+    ("expected", "stamp"),
+    [
+        pytest.param(5, DataStamp(5, 6), id="not renewed yet"),
+        pytest.param(5, DataStamp(6, 6), id="being written when the generation began"),
+        pytest.param(5, DataStamp(90, 7), id="the state file is behind"),
+        pytest.param(0, DataStamp(90, 6), id="left over from before a downgrade to 0.4.0"),
+    ],
+)
+def test_a_stamp_of_the_present_data_keeps_the_rank(expected, stamp):
+    assert verified(DataRank(7, 7, stamp=expected), stamp) == DataRank(7, 7, stamp=stamp.serial)
+
+
 def test_a_promotion_begins_a_generation_once():
     for own in (primary(G - 1), primary(is_forced=True), primary(is_live=False), live()):
         assert after(own, service=PROMOTED).rank == primary(LATER).rank

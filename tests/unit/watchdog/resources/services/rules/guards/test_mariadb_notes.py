@@ -273,14 +273,12 @@ RESTORED_ON = [
     pytest.param(restarted(G, stamp=9), id="a replica that was never checked"),
     pytest.param(restarted(G + 1, stamp=9, recovered=G + 1), id="a rebuilt replica"),
     pytest.param(restarted(0, stamp=9, recovered=G + 1), id="during a rebuild"),
+    pytest.param(restarted(G + 1, stamp=3, recovered=G + 1), id="reinstalled"),
 ]
 WITH_NEW_DOMAIN = at(8, applied={"0-1": 8, "7-1": 1})
 
 
-@pytest.mark.parametrize(
-    "node",
-    [*RESTORED_ON, pytest.param(restarted(G + 1, stamp=3, recovered=G + 1), id="reinstalled")],
-)
+@pytest.mark.parametrize("node", RESTORED_ON)
 @pytest.mark.parametrize(("taken", "is_refused"), [(G, True), (G + 1, False)])
 def test_a_restored_snapshot_is_refused_only_if_it_predates_a_reset(node, taken, is_refused):
     source = primary(G + 1, at(8), recovered=G + 1, domains={RESET: G + 1})
