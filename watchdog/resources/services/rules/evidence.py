@@ -4,7 +4,8 @@ A rank is stored apart from the data, so after a restart it is only a claim. The
 the data directory, supports that claim. Its serial number grows while the data changes, and enters
 the rank only once the file is durable. A stamp that is missing, or older than the rank, therefore
 proves that the directory was emptied, replaced or restored from a backup. The rank keeps the serial
-number that it expects, so data that was only unmounted regains its rank.
+number that it expects, so data that was only unmounted regains its rank. A stamp from before a
+reinstallation may have a higher number; its earlier generation then shows that it is outdated.
 
 The first stamp is written when the server starts, before it can earn a rank. It proves nothing, so
 a rank expects it only once the instance is live. A stamp also has the extent of the server's files,
@@ -65,7 +66,7 @@ def verified(rank: DataRank, stamp: DataStamp) -> DataRank:
 def _predates_reinstallation(stamp: DataStamp, rank: DataRank) -> bool:
     """Serial numbers restart with a new installation, so an old snapshot can have a higher one.
 
-    Of the later stamps, only the very next may have been begun before the generation of `rank`.
+    A stamp that was being written when the generation changed has the old one, so allow one number.
     """
     return 0 < rank.stamp < stamp.serial - 1 and stamp.generation < rank.generation
 

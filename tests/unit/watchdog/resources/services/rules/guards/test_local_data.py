@@ -152,7 +152,7 @@ def test_a_stamp_voids_confirms_or_restores_a_rank():
     assert verified(DataRank(), DataStamp(6, 8, is_source=True)) == recovered
 
 
-def test_a_later_stamp_of_an_earlier_generation_voids_the_rank_for_good():
+def test_a_later_stamp_of_an_earlier_generation_voids_the_rank_permanently():
     rank, snapshot = DataRank(7, 7, is_source=True, stamp=5), DataStamp(7, 6, is_source=True)
     voided = verified(rank, snapshot)
     assert voided == verified(voided, snapshot) == DataRank(0, 7, stamp=8)
