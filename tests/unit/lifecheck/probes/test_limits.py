@@ -35,7 +35,7 @@ def test_a_pattern_that_backtracks_forever_is_aborted() -> None:
     [".*PANIC.*", ".*?PANIC", "(?i).*panic", ".*(FATAL|PANIC).*", ".*FATAL.*|.*PANIC.*"],
 )
 def test_a_leading_wildcard_does_not_slow_the_search_of_a_long_line(pattern: str) -> None:
-    """Searched as written, these patterns would need over ten seconds for the first line."""
+    """Searched as written, these patterns exceed the CPU time limit on the first line."""
     line = "x" * 100_000
     assert BoundedPattern(pattern).first_of([line, line + "PANIC"]) == line + "PANIC"
 
