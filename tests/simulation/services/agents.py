@@ -89,7 +89,8 @@ class RedisAgent(Agent):
 
     async def notify(self, event: CloneEvent) -> None:
         if event[:2] in (("post", "demote"), ("post", "promote")) and not self._server.is_primary:
-            await self.demote(is_master_hidden=event.operation == "demote")  # as by our crm_mon
+            # Our crm_mon lists no promoted Redis during a post-demote notification.
+            await self.demote(is_master_hidden=event.operation == "demote")
 
 
 class MysqlAgent(Agent):
