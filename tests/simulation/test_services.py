@@ -39,6 +39,7 @@ ENGINES = {
     "all data lost": MYSQL,
     "machine snapshot": REDIS,
     "snapshot before a reinstallation": REDIS,
+    "snapshot with the expected serial": REDIS,
     "witness forgets": REDIS,
     "replica forgets": REDIS,
     "switchover while promoting": REDIS,

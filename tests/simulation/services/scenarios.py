@@ -381,11 +381,10 @@ def machine_snapshot(world: ServiceWorld) -> None:
     world.wait_until(lambda: world.primary, 3 * TAKEOVER_NS)
 
 
-def snapshot_before_reinstallation(world: ServiceWorld) -> None:
-    """The serial numbers of the stamp have restarted, so the snapshot has the higher one."""
+def snapshot_before_reinstallation(ahead: int, world: ServiceWorld) -> None:
+    """The serial numbers of the stamp have restarted, and that of the snapshot is `ahead`."""
     server, other = _roles(world)
     snapshot = server.data.copy()
-    snapshot.stamp = snapshot.stamp._replace(serial=86_400)  # as after a day of writes
     world.take_backups()
     server.machine.lose_power()
     assert world.wait_until(lambda: world.primary is other, TAKEOVER_NS)
@@ -396,6 +395,7 @@ def snapshot_before_reinstallation(world: ServiceWorld) -> None:
     other.machine.command(Command.SWITCHOVER)
     assert world.wait_until(lambda: world.primary is server, TAKEOVER_NS)
     world.take_backups()
+    snapshot.stamp = snapshot.stamp._replace(serial=server.data.stamp.serial + ahead)
     world.backups[server] = snapshot
     for machine in (other.machine, server.machine):
         machine.lose_power()
@@ -485,7 +485,8 @@ _AFTER_FORMATION: Final = {
     "older files rewritten": Scenario(older_files_rewritten),
     "all data lost": Scenario(all_data_lost),
     "machine snapshot": Scenario(machine_snapshot),
-    "snapshot before a reinstallation": Scenario(snapshot_before_reinstallation),
+    "snapshot before a reinstallation": Scenario(partial(snapshot_before_reinstallation, 86_400)),
+    "snapshot with the expected serial": Scenario(partial(snapshot_before_reinstallation, 0)),
     "witness forgets": Scenario(voter_forgets),
     "replica forgets": Scenario(voter_forgets, "3"),
     **{

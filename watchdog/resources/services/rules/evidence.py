@@ -4,8 +4,8 @@ A rank is stored apart from the data, so after a restart it is only a claim. The
 the data directory, supports that claim. Its serial number grows while the data changes, and enters
 the rank only once the file is durable. A stamp that is missing, or older than the rank, therefore
 proves that the directory was emptied, replaced or restored from a backup. The rank keeps the serial
-number that it expects, so data that was only unmounted regains its rank. A stamp from before a
-reinstallation may have a higher number; its earlier generation then shows that it is outdated.
+number that it expects, so data that was only unmounted regains its rank. A reinstallation
+restarts the serial numbers, so the rank also keeps the generation that it expects in the stamp.
 
 The first stamp is written when the server starts, before it can earn a rank. It proves nothing, so
 a rank expects it only once the instance is live. A stamp also has the extent of the server's files,
@@ -46,11 +46,11 @@ def verified(rank: DataRank, stamp: DataStamp) -> DataRank:
 
     A rank that expects no stamp, as those of version 0.4.0, stays valid.
     """
-    if _predates_reinstallation(stamp, rank):
-        rank = rank._replace(stamp=stamp.serial + 1)  # so that it stays outdated
-    if stamp.serial < rank.stamp:
+    proves_nothing = stamp.serial <= FIRST_SERIAL
+    is_earlier = stamp.generation < rank.stamp_generation and not proves_nothing
+    if stamp.serial < rank.stamp or is_earlier:
         return rank._replace(generation=0, is_source=False)
-    if stamp.serial <= FIRST_SERIAL:
+    if proves_nothing:
         return rank
     is_forgotten = not rank.stamp and stamp.generation > rank.generation
     if stamp.generation > rank.generation:
@@ -60,15 +60,19 @@ def verified(rank: DataRank, stamp: DataStamp) -> DataRank:
         rank = rank._replace(generation=generation, newest=newest, is_source=stamp.is_source)
     if is_forgotten:
         return rank._replace(source_stamp=stamp.serial if stamp.is_source else 0)
-    return rank._replace(stamp=stamp.serial)
+    return rank._replace(stamp=stamp.serial, stamp_generation=stamp.generation)
 
 
-def _predates_reinstallation(stamp: DataStamp, rank: DataRank) -> bool:
-    """Serial numbers restart with a new installation, so an old snapshot can have a higher one.
+def with_expected_stamp(rank: DataRank, stamp: DataStamp) -> DataRank:
+    """Return the rank of a live instance whose data directory has the durable `stamp`.
 
-    A stamp that was being written when the generation changed has the old one, so allow one number.
+    The stamp that a new installation finds may come from any backup, so only the rank counts then.
+    After a split, the generation can fall, and the next stamp will have the lower one.
     """
-    return 0 < rank.stamp < stamp.serial - 1 and stamp.generation < rank.generation
+    stamped = max(rank.stamp_generation, stamp.generation) if rank.stamp else rank.generation
+    return rank._replace(
+        stamp=max(rank.stamp, stamp.serial), stamp_generation=min(stamped, rank.generation)
+    )
 
 
 class Mark(NamedTuple):

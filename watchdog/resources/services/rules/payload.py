@@ -120,13 +120,16 @@ class DataRank(NamedTuple):
     origin: int = 0
     """For a present or former MariaDB primary: where its binary log began (`gtid_reuse`). It is not
     sent to the peers, and is stored only if it is set."""
+    stamp_generation: int = 0
+    """The generation that a stamp must have at least; see `evidence`. It is not sent to the peers,
+    and is stored only if it is set."""
 
     @property
     def trimmed(self) -> tuple[object, ...]:
         """The items without the optional ones at the end that are not set."""
-        if self.origin:
-            return self
-        return self[: -1 if self.recovered else -3 if self.ended else -5 if self.side else -6]
+        if self.stamp_generation or self.origin:
+            return self if self.stamp_generation else self[:-1]
+        return self[: -2 if self.recovered else -4 if self.ended else -6 if self.side else -7]
 
 
 class ServiceRecord(NamedTuple):

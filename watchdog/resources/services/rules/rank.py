@@ -24,6 +24,7 @@ from watchdog.resources.services.rules.evidence import (
     ReceiptTimes,
     ReplicaProgress,
     verified,
+    with_expected_stamp,
 )
 from watchdog.resources.services.rules.payload import (
     DataRank,
@@ -391,7 +392,7 @@ def _with_stamp(rank: DataRank, facts: DataFacts) -> DataRank:
     if not (service.is_up and isinstance(stamp, DataStamp)):
         return rank
     if rank.is_live:
-        return rank._replace(stamp=max(rank.stamp, stamp.serial))
+        return with_expected_stamp(rank, stamp)
     return rank if rank.is_forced else verified(rank, stamp)
 
 

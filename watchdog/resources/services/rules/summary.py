@@ -69,7 +69,10 @@ def payload_of(planner: ServicePlanner, boot_ms: int) -> ServicesPayload:
         planner.machine,
         planner.is_stuck,
         failed=planner.failed,
-        ranks={name: x._replace(side=0, origin=0) for name, x in planner.promotion.ranks.items()},
+        ranks={
+            name: x._replace(side=0, origin=0, stamp_generation=0)
+            for name, x in planner.promotion.ranks.items()
+        },
         active=tuple(name for name, service in planner.services.items() if service.is_active),
         is_cut_off=planner.fencing.is_cut_off,
         has_stray=planner.fencing.has_stray,

@@ -7,7 +7,7 @@ import pytest
 from tests.unit.watchdog.resources.services.rules.cluster import NAMES, Cluster, service
 from watchdog.observation import Unknown
 from watchdog.plan.services import CATCH_UP_MS
-from watchdog.resources.services.rules import events, payload
+from watchdog.resources.services.rules import events, payload, summary
 from watchdog.resources.services.rules.evidence import (
     BEHIND_MS,
     LAG_MAX_MS,
@@ -80,6 +80,12 @@ class StampedCluster(Cluster):
 @pytest.fixture(params=["redis", "mysql"])
 def cluster(request):
     return StampedCluster(request.param)
+
+
+def test_the_generation_of_the_stamp_is_stored_but_not_sent(cluster):
+    stored = summary.stored_of(cluster.nodes["a"]).ranks["db"]
+    assert stored.stamp_generation == stored.generation > 0
+    assert not summary.payload_of(cluster.nodes["a"], 0).ranks["db"].stamp_generation
 
 
 @pytest.mark.parametrize("order", ["ab", "ba"])

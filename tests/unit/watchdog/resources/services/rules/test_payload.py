@@ -61,7 +61,15 @@ def test_the_largest_payload_fits_into_hello_and_the_state_file() -> None:
     sent = stored._replace(rows=dict.fromkeys(names, row), waiting=word(300), machine=machines[0])
     assert read(sent.text) == sent
     assert len(sent.shortened(0).text) <= NOTE_MAX
-    assert len(zlib.compress(stored.shortened(0).text.encode())) <= RECORD_SIZE_MAX
+    for name, rank in ranks.items():
+        own, source = (rng.randrange(10**7) for _ in range(2))
+        ranks[name] = rank._replace(
+            stamp=own, source_stamp=source, stamp_generation=rank.generation
+        )
+    assert (
+        len(zlib.compress(stored._replace(ranks=ranks).shortened(0).text.encode()))
+        <= RECORD_SIZE_MAX
+    )
 
 
 @pytest.mark.parametrize("machine", ["a", "a\nport=1@::1", "-a@::1", "a@::1\n", "a@::1 -v"])
@@ -85,7 +93,7 @@ def test_the_side_of_a_former_primary_survives_encoding() -> None:
     assert read(stored.text) == stored
 
 
-@pytest.mark.parametrize("field", ["side", "ended", "recovered", "origin"])
+@pytest.mark.parametrize("field", ["side", "ended", "recovered", "origin", "stamp_generation"])
 def test_each_optional_item_of_a_rank_survives_encoding(field) -> None:
     stored = ServicesPayload(ranks={"a": DataRank(5)._replace(**{field: 7})})
     assert read(stored.text) == stored

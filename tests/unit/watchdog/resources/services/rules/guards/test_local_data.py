@@ -138,24 +138,55 @@ def test_a_primary_must_show_the_last_stamp_that_its_replicas_have_seen():
     assert after(
         restarted(stamp=6), service=service._replace(phase=phases.Stopped())
     ).rank.generation
-    assert after(live(stamp=6), service=service).rank == live(stamp=6).rank
+    assert after(live(stamp=6), service=service).rank == live(stamp=6, stamp_generation=G).rank
 
 
 def test_a_stamp_voids_confirms_or_restores_a_rank():
     rank = DataRank(7, 7, is_source=True, stamp=5)
     assert verified(rank, DataStamp(4, 7)) == DataRank(0, 7, stamp=5)
-    assert verified(rank, DataStamp(6, 7)) == rank._replace(stamp=6)
-    assert verified(rank, DataStamp(6, 8)) == DataRank(8, 8, stamp=6)
+    assert verified(rank, DataStamp(6, 7)) == rank._replace(stamp=6, stamp_generation=7)
+    assert verified(rank, DataStamp(6, 8)) == DataRank(8, 8, stamp=6, stamp_generation=8)
     assert verified(DataRank(7), DataStamp(1)) == DataRank(7)
-    assert verified(DataRank(7), DataStamp(2, 7)) == DataRank(7, stamp=2)
+    assert verified(DataRank(7), DataStamp(2, 7)) == DataRank(7, stamp=2, stamp_generation=7)
     recovered = DataRank(7, 7, is_source=True, source_stamp=6)
     assert verified(DataRank(), DataStamp(6, 8, is_source=True)) == recovered
 
 
-def test_a_later_stamp_of_an_earlier_generation_voids_the_rank_permanently():
-    rank, snapshot = DataRank(7, 7, is_source=True, stamp=5), DataStamp(7, 6, is_source=True)
+@pytest.mark.parametrize("serial", [5, 6, 7, 90])
+def test_a_stamp_of_an_earlier_installation_voids_the_rank_until_the_data_is_put_back(serial):
+    rank = DataRank(7, 7, is_source=True, stamp=5, stamp_generation=7)
+    snapshot = DataStamp(serial, 6, is_source=True)
     voided = verified(rank, snapshot)
-    assert voided == verified(voided, snapshot) == DataRank(0, 7, stamp=8)
+    assert voided == verified(voided, snapshot) == DataRank(0, 7, stamp=5, stamp_generation=7)
+    assert verified(voided, DataStamp(5, 7, is_source=True)) == rank
+
+
+@pytest.mark.parametrize(
+    ("before", "stamp", "expected"),
+    [
+        pytest.param(G - 1, DataStamp(6, G), G, id="renewed"),
+        pytest.param(G - 2, DataStamp(6, G - 1), G - 1, id="the generation changed meanwhile"),
+        pytest.param(G - 1, DataStamp(90, G - 2), G - 1, id="left over from a snapshot"),
+        pytest.param(G + 1, DataStamp(5, G + 1), G, id="after a split, the other side won"),
+        pytest.param(0, DataStamp(5, G - 1), G - 1, id="an upgrade from 0.5.0"),
+    ],
+)
+def test_a_live_instance_expects_only_a_generation_that_later_stamps_have(before, stamp, expected):
+    assert (
+        after(live(stamp_generation=before), service=local(stamp=stamp)).rank.stamp_generation
+        == expected
+    )
+
+
+@pytest.mark.parametrize("stamp", [DataStamp(1), DataStamp(90, G - 2)], ids=["blank", "a backup"])
+def test_a_new_installation_expects_its_first_generation_at_once(stamp):
+    assert after(live(stamp=0), service=local(stamp=stamp)).rank.stamp_generation == G
+
+
+def test_the_first_stamp_needs_no_generation():
+    rank = DataRank(7, 7, stamp=1, stamp_generation=7)
+    assert verified(rank, DataStamp(1)) == rank
+    assert not verified(rank, DataStamp(2, 6)).generation
 
 
 @pytest.mark.parametrize(
@@ -164,11 +195,15 @@ def test_a_later_stamp_of_an_earlier_generation_voids_the_rank_permanently():
         pytest.param(5, DataStamp(5, 6), id="not renewed yet"),
         pytest.param(5, DataStamp(6, 6), id="being written when the generation began"),
         pytest.param(5, DataStamp(90, 7), id="the state file is behind"),
+        pytest.param(5, DataStamp(90, 6), id="it is behind, and a promotion was forced"),
         pytest.param(0, DataStamp(90, 6), id="left over from before a downgrade to 0.4.0"),
     ],
 )
 def test_a_stamp_of_the_present_data_keeps_the_rank(expected, stamp):
-    assert verified(DataRank(7, 7, stamp=expected), stamp) == DataRank(7, 7, stamp=stamp.serial)
+    rank = DataRank(7, 7, stamp=expected, stamp_generation=6 if expected else 0)
+    assert verified(rank, stamp) == rank._replace(
+        stamp=stamp.serial, stamp_generation=stamp.generation
+    )
 
 
 def test_a_promotion_begins_a_generation_once():
@@ -346,12 +381,13 @@ def test_a_replica_that_was_changed_by_hand_does_not_regain_its_rank():
     service = local(MYSQL, sample=at(9), stamp=DataStamp(5, G))
     tampered = service._replace(reading=service.reading._replace(is_tampered=True))
     role = FOLLOWING._replace(progress=ReplicaProgress(False, (Mark(G, at(9), NOW),)))
-    voided = restarted(0, is_syncing=True, stamp=7)
-    for own in (live(), live(is_source=True), voided):
+    voided = restarted(0, is_syncing=True, stamp=7, stamp_generation=G)
+    for own in (live(stamp_generation=G), live(is_source=True, stamp_generation=G), voided):
         assert after(own, None, tampered, role).rank == voided.rank
     being_written = service._replace(stamp=DataStamp(6, G))
     assert not after(voided, None, being_written, Idle()).rank.generation
-    assert after(live(is_forced=True), None, tampered).rank == live(is_forced=True).rank
+    chosen = live(is_forced=True, stamp_generation=G)
+    assert after(chosen, None, tampered).rank == chosen.rank
 
 
 def test_a_lagging_replica_is_complete_again_once_it_has_reached_a_recent_position():

@@ -97,8 +97,8 @@ def test_a_replica_with_a_discarded_domain_stays_incomplete_at_the_position_of_i
 ):
     """It keeps its generation, without which it would pass the check, until the stamp bars it."""
     service = local(MARIADB, sample=at(8, applied={"0-1": 8, "7-1": 1}), stamp=stamp)
-    expected = restarted(generation, newest=G + 1, is_syncing=True)
-    assert after(live(), RECOVERED, service).rank == expected.rank
+    expected = restarted(generation, newest=G + 1, is_syncing=True, stamp_generation=G)
+    assert after(live(stamp_generation=G), RECOVERED, service).rank == expected.rank
 
 
 def test_a_replica_with_a_discarded_domain_is_not_ready_even_before_it_follows():
@@ -273,7 +273,9 @@ RESTORED_ON = [
     pytest.param(restarted(G, stamp=9), id="a replica that was never checked"),
     pytest.param(restarted(G + 1, stamp=9, recovered=G + 1), id="a rebuilt replica"),
     pytest.param(restarted(0, stamp=9, recovered=G + 1), id="during a rebuild"),
-    pytest.param(restarted(G + 1, stamp=3, recovered=G + 1), id="reinstalled"),
+    pytest.param(
+        restarted(G + 1, stamp=3, stamp_generation=G + 1, recovered=G + 1), id="reinstalled"
+    ),
 ]
 WITH_NEW_DOMAIN = at(8, applied={"0-1": 8, "7-1": 1})
 
