@@ -40,6 +40,7 @@ ENGINES = {
     "machine snapshot": REDIS,
     "snapshot before a reinstallation": REDIS,
     "snapshot with the expected serial": REDIS,
+    "snapshot during an upgrade": REDIS,
     "witness forgets": REDIS,
     "replica forgets": REDIS,
     "switchover while promoting": REDIS,

@@ -1,5 +1,6 @@
 """Directed scenarios. Each ends with a healing, after which the service must return."""
 
+import zlib
 from collections.abc import Callable
 from contextlib import ExitStack, closing
 from dataclasses import replace
@@ -15,6 +16,7 @@ from tests.simulation.services.server import Server
 from tests.simulation.services.world import ServiceWorld
 from watchdog.core.events import Command
 from watchdog.core.maintenance import PAUSE
+from watchdog.resources.services.rules import payload
 from watchdog.timing.instant import MS, SECOND
 
 FAILS_OVER: Final = "a complete replica replaces a lost primary"
@@ -381,7 +383,16 @@ def machine_snapshot(world: ServiceWorld) -> None:
     world.wait_until(lambda: world.primary, 3 * TAKEOVER_NS)
 
 
-def snapshot_before_reinstallation(ahead: int, world: ServiceWorld) -> None:
+def _store_ranks_as_0_5_0(server: Server) -> None:
+    runner = server.machine.keeper
+    stored = payload.read(zlib.decompress(runner.stored).decode())
+    ranks = {name: x._replace(stamp_generation=0) for name, x in stored.ranks.items()}
+    runner.stored = zlib.compress(stored._replace(ranks=ranks).text.encode())
+
+
+def snapshot_before_reinstallation(
+    ahead: int, world: ServiceWorld, *, is_upgraded: bool = False
+) -> None:
     """The serial numbers of the stamp have restarted, and that of the snapshot is `ahead`."""
     server, other = _roles(world)
     snapshot = server.data.copy()
@@ -400,6 +411,8 @@ def snapshot_before_reinstallation(ahead: int, world: ServiceWorld) -> None:
     for machine in (other.machine, server.machine):
         machine.lose_power()
     faults.damage(world, server, faults.restored_directory)
+    if is_upgraded:
+        _store_ranks_as_0_5_0(server)
     server.machine.power_on()
     world.wait_until(lambda: world.primary, 3 * TAKEOVER_NS)
 
@@ -487,6 +500,9 @@ _AFTER_FORMATION: Final = {
     "machine snapshot": Scenario(machine_snapshot),
     "snapshot before a reinstallation": Scenario(partial(snapshot_before_reinstallation, 86_400)),
     "snapshot with the expected serial": Scenario(partial(snapshot_before_reinstallation, 0)),
+    "snapshot during an upgrade": Scenario(
+        partial(snapshot_before_reinstallation, 86_400, is_upgraded=True)
+    ),
     "witness forgets": Scenario(voter_forgets),
     "replica forgets": Scenario(voter_forgets, "3"),
     **{

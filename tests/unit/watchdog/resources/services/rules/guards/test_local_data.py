@@ -178,9 +178,17 @@ def test_a_live_instance_expects_only_a_generation_that_later_stamps_have(before
     )
 
 
-@pytest.mark.parametrize("stamp", [DataStamp(1), DataStamp(90, G - 2)], ids=["blank", "a backup"])
+@pytest.mark.parametrize("stamp", [DataStamp(1), DataStamp(90, G - 2)], ids=["first", "a backup"])
 def test_a_new_installation_expects_its_first_generation_at_once(stamp):
     assert after(live(stamp=0), service=local(stamp=stamp)).rank.stamp_generation == G
+
+
+@pytest.mark.parametrize(("expected", "serial", "generation"), [(5, 6, 7), (5, 7, 0), (1, 3, 0)])
+def test_a_rank_of_0_5_0_expects_its_own_generation_after_the_next_stamp(
+    expected, serial, generation
+):
+    rank, stamp = DataRank(7, 7, stamp=expected), DataStamp(serial, 6)
+    assert verified(verified(rank, stamp), stamp).generation == generation
 
 
 def test_the_first_stamp_needs_no_generation():
