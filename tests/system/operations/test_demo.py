@@ -103,12 +103,21 @@ def start(folder: Path, *arguments: str, around: Sequence[str] = ()) -> subproce
     )
 
 
+def summary(printed: str) -> str:
+    """The evidence of a violation in four lines, which is all that the report of a run shows."""
+    lines = printed.splitlines()
+    problem = next(line for line in lines if "SIMULTANEOUS HOLDERS" in line)
+    when = problem.rpartition(", ")[2]
+    at = next((n for n, line in enumerate(lines) if line.lstrip().startswith(when)), 0)
+    return "\n".join([problem, *lines[max(0, at - 3) : at], ""])
+
+
 def play(folder: Path, *arguments: str, around: Sequence[str] = ()) -> tuple[int, str]:
     """Run a demo to its end. Returns exit code and output. It must leave nothing."""
     demo = start(folder, *arguments, around=around)
     printed, _ = demo.communicate(timeout=SECONDS_MAX)
     if "SIMULTANEOUS HOLDERS" in printed and PLANTED not in arguments:
-        raise SafetyViolation(printed)
+        raise SafetyViolation(summary(printed) + printed)
     assert traces(demo.pid, folder) == NOTHING
     expect_no_timeout("but not yet" not in printed, printed)
     return demo.returncode, printed

@@ -12,15 +12,14 @@ In `namespace_scene`, each node has its own network namespace, there is a real V
 probes it.
 
 In `loopback_scene`, the nodes use 127.0.0.1, 127.0.0.2 and so on, and there is no real VIP. A node
-counts as the VIP holder between the runs of its `escalation` and `de_escalation` hooks. The network
-partition needs a private network namespace.
+counts as the VIP holder while the process that its escalation hook has started is running. The
+network partition needs a private network namespace.
 """
 
 import json
 import os
 import random
 import secrets
-import shlex
 import signal
 import socket
 import subprocess
@@ -35,7 +34,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from ipc.client import RefusedError, UnreachableError, call
-from watchdog.cli.demo import host
+from watchdog.cli.demo import host, loopback_hook
 from watchdog.cli.demo.lab import INTERFACE, VIP, VIP6, Interrupt, Lab, LabError, run
 from watchdog.cli.demo.observer import Journal, ObserverSpec, now_ns
 from watchdog.status.health import exit_code
@@ -413,8 +412,10 @@ def plant_two_holders(scene: DemoContext, coordinator: str) -> None:
     second = next(name for name in scene.cluster.names if name != coordinator)
     _record_fault(scene, f"{second}: made a second holder on purpose")
     scene.plant(second, True)
-    scene.cluster.interrupt.pause(PLANT_S)
-    scene.plant(second, False)
+    try:
+        scene.cluster.interrupt.pause(PLANT_S)
+    finally:
+        scene.plant(second, False)
     scene.cluster.interrupt.pause(PLANT_S)
 
 
@@ -544,16 +545,6 @@ def end(cluster: DemoCluster, journal: Journal) -> None:
 
 PORTS: Final = range(10_000, 20_000)
 """Below the ephemeral ports, which an outgoing connection could take before a node listens."""
-# The hook must end within `de_escalation_timeout` on a busy machine, and `import json` is slow.
-_STAMP: Final = r"""
-import posix, sys, time
-seen = time.clock_gettime_ns(time.CLOCK_BOOTTIME)
-values = [posix.environ[b"QUORUMDOG_" + name] for name in (b"NODE", b"EVENT", b"EPOCH")]
-line = b'{"t": %d, "kind": "stamp", "node": "%b", "event": "%b", "epoch": "%b"}\n'
-with open(sys.argv[1], "ab", buffering=0) as file:
-    file.write(line % (seen, *values))
-posix._exit(0)
-"""
 _TABLE: Final = """
 table inet quorumdog {
     set cut { type ipv4_addr; }
@@ -577,7 +568,7 @@ def loopback_scene(
     enclosed: bool,
 ) -> Iterator[DemoContext]:
     journal = Journal(folder / "observations.jsonl")
-    hook = _write_hook(folder, journal.path)
+    hook = loopback_hook.write(folder, journal.path, names)
     command = json.dumps([str(hook)])
     if enclosed:
         run(["ip", "link", "set", "lo", "up"])
@@ -620,12 +611,3 @@ def _free_port(addresses: Collection[str]) -> int:
                     trial.bind((address, port))
             return port
     raise LabError(f"cannot listen on {', '.join(addresses)}; is the loopback interface up?")
-
-
-def _write_hook(folder: Path, journal: Path) -> Path:
-    """Write the hook as a shell script, because a `#!` line cannot have a path with a space."""
-    hook = folder / "stamp"
-    command = shlex.join([sys.executable, "-IS", "-c", _STAMP, str(journal)])
-    hook.write_text(f"#!/bin/sh\nexec {command}\n", encoding="utf-8")
-    hook.chmod(0o755)
-    return hook

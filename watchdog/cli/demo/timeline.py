@@ -1,9 +1,9 @@
 """Computes the demo's results from its observations: which node held the VIP when, and outages.
 
 A holder is a node whose kernel has a VIP (observation kind `address`). On loopback, it is a node
-whose escalation hook has run and whose de-escalation hook has not (kind `stamp`). An outage is the
-longest gap between two replies to the client or, without a client, the longest time without a
-holder. What the nodes report about themselves is never used. No I/O.
+whose escalation hook has started a service that still runs (kind `stamp`; see loopback_hook.py). An
+outage is the longest gap between two replies to the client or, without a client, the longest time
+without a holder. What the nodes report about themselves is never used. No I/O.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -16,6 +16,7 @@ NS: Final = 1_000_000_000
 NS_PER_MS: Final = 1_000_000
 GAP_SHOWN_NS: Final = 50 * NS_PER_MS
 """Shortest gap between replies from the same node that is shown in the timeline."""
+SERVICE: Final = "the service"
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,6 +27,8 @@ class HolderChange:
     node: str
     is_up: bool
     what: str
+    is_timed: bool = True
+    """False if the release happened at an unknown time before `t`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,11 +53,19 @@ class Outage:
 
 def changes(observations: Sequence[Observation]) -> Iterator[HolderChange]:
     vips = {vip for one in observations if one["kind"] == "start" for vip in one["vips"]}
+    serving: set[str] = set()
     for one in observations:
         if one["kind"] == "address" and one["address"] in vips:
             yield HolderChange(one["t"], one["node"], one["up"], one["address"])
-        elif one["kind"] == "stamp" and one["event"] in {"escalation", "de_escalation"}:
-            yield HolderChange(one["t"], one["node"], one["event"] == "escalation", "the service")
+        elif one["kind"] == "stamp" and one["event"] == "de_escalation":
+            serving.discard(one["node"])
+            yield HolderChange(one["t"], one["node"], is_up=False, what=SERVICE)
+        elif one["kind"] == "stamp" and one["event"] == "escalation":
+            killed = serving.difference(one.get("running", serving))
+            for node in sorted(killed):
+                yield HolderChange(one["t"], node, is_up=False, what=SERVICE, is_timed=False)
+            serving = (serving - killed) | {one["node"]}
+            yield HolderChange(one["t"], one["node"], is_up=True, what=SERVICE)
 
 
 def holders(observations: Sequence[Observation]) -> Holders:
@@ -89,7 +100,8 @@ def _service(observations: Sequence[Observation]) -> Iterator[tuple[int, int, st
     """Yield (start, end, node) for each interval in which the service was available.
 
     If a client probed the VIP, each reply counts as an interval of zero length. Otherwise an
-    interval lasts from when a node became the holder until it released the service.
+    interval lasts from when a node became the holder until it released the service. If the time of
+    the release is unknown, the interval ends at the fault, so that the outage is not understated.
     """
     if any(one["kind"] == "asked" for one in observations):
         for one in observations:
@@ -97,11 +109,14 @@ def _service(observations: Sequence[Observation]) -> Iterator[tuple[int, int, st
                 yield one["t"], one["t"], one["node"]
         return
     since: dict[str, int] = {}
+    faults = [int(one["t"]) for one in observations if one["kind"] == "fault"]
     for change in changes(observations):
         if change.is_up:
             since[change.node] = change.t
         elif change.node in since:
-            yield since.pop(change.node), change.t, change.node
+            began = since.pop(change.node)
+            earliest = max([began, *(t for t in faults if t <= change.t)])
+            yield began, change.t if change.is_timed else earliest, change.node
     for node, began in since.items():
         yield began, max(began, _end(observations)), node
 
@@ -170,10 +185,7 @@ def _clock(observations: Sequence[Observation], t: int) -> str:
 
 
 def _timeline(observations: Sequence[Observation]) -> list[tuple[int, str]]:
-    lines = [
-        (c.t, f"{c.node} {'acquired' if c.is_up else 'released'} {c.what}")
-        for c in _distinct_changes(observations)
-    ]
+    lines = [(change.t, _describe(change)) for change in _distinct_changes(observations)]
     marks = {"fault": "--- {title}", "note": "    {text}"}
     lines += [
         (one["t"], marks[one["kind"]].format_map(one))
@@ -181,6 +193,12 @@ def _timeline(observations: Sequence[Observation]) -> list[tuple[int, str]]:
         if one["kind"] in marks
     ]
     return sorted([*lines, *_client(observations)], key=lambda line: line[0])
+
+
+def _describe(change: HolderChange) -> str:
+    if not change.is_timed:
+        return f"{change.node}'s de-escalation hook did not finish, but {change.what} was killed"
+    return f"{change.node} {'acquired' if change.is_up else 'released'} {change.what}"
 
 
 def _distinct_changes(observations: Sequence[Observation]) -> Iterator[HolderChange]:

@@ -1,13 +1,10 @@
-"""The demo writes configurations that the daemon accepts, and a hook that starts quickly."""
+"""The demo writes configurations that the daemon accepts."""
 
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 
-from watchdog.cli.demo.observer import now_ns, read_journal
-from watchdog.cli.demo.scenario import _STAMP, ClusterLayout
+from watchdog.cli.demo.scenario import ClusterLayout
 from watchdog.config.load import validate
 
 ADDRESSES = {"alpha": "10.77.0.11", "beta": "10.77.0.12", "gamma": "10.77.0.13"}
@@ -41,14 +38,3 @@ def test_the_written_configuration_is_valid(name: str, tmp_path: Path) -> None:
     assert list(found.loaded.config.nodes) == list(ADDRESSES)
     assert found.loaded.config.cluster.timing == LAYOUTS[name].timing
     assert len(found.loaded.config.vip) == len(LAYOUTS[name].vips)
-
-
-def test_the_hook_records_its_event_without_loading_a_module_from_disk(tmp_path):
-    journal = tmp_path / "journal"
-    env = {"QUORUMDOG_NODE": "alpha", "QUORUMDOG_EVENT": "escalation", "QUORUMDOG_EPOCH": "7"}
-    code = f"import sys; sys.path.clear(){_STAMP}"
-    before = now_ns()
-    subprocess.run([sys.executable, "-IS", "-c", code, journal], env=env, check=True)
-    (seen,) = read_journal(journal)
-    assert before < seen.pop("t") < now_ns()
-    assert seen == {"kind": "stamp", "node": "alpha", "event": "escalation", "epoch": "7"}

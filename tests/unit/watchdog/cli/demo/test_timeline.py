@@ -182,3 +182,25 @@ def test_the_rendering_names_faults_holders_and_figures() -> None:
     for part in ("--- killed", "outage     45.0 ms", "alpha -> beta", "holders at any instant: 1"):
         assert part in text
     assert "client: answered by beta, after a gap of 45.0 ms" in text
+
+
+def without_de_escalation(*running: str) -> Story:
+    """Return a failover in which the de-escalation hook of alpha records nothing."""
+    return [
+        start(),
+        stamp(100, "alpha", "escalation") | {"running": ["alpha"]},
+        fault(500),
+        stamp(2000, "beta", "escalation") | {"running": list(running)},
+        {"t": 3000 * MS, "kind": "end"},
+    ]
+
+
+def test_a_node_whose_service_was_killed_is_no_holder_although_its_hook_recorded_nothing() -> None:
+    story = without_de_escalation("beta")
+    assert problems(story) == []
+    assert [outage.gap_ns for outage in outages(story)] == [1500 * MS]
+    assert "alpha's de-escalation hook did not finish, but the service was killed" in render(story)
+
+
+def test_a_node_whose_service_still_runs_is_a_second_holder() -> None:
+    assert holders(without_de_escalation("alpha", "beta")).nodes == ("alpha", "beta")
