@@ -41,6 +41,7 @@ def test_a_cluster_on_loopback_fails_over_with_one_holder_at_a_time():
     assert [outage.before != outage.after for outage in timeline.outages(seen)] == [True, True]
 
 
+@pytest.mark.needs
 def test_a_de_escalation_hook_that_times_out_leaves_no_second_holder(monkeypatch):
     """On a busy machine, the hook can be killed before its first statement."""
     hang = "import posix, time; time.sleep(60 * (b'de_escalation' in posix.environ.values()))"

@@ -5,14 +5,15 @@ stops it. Each run appends a line to the journal.
 
 On a busy machine, the de-escalation hook can be killed before it has written its line. The daemon
 then kills the service too. So the line of an escalation lists the nodes whose services are still
-`running`. The kernel tells: each service holds its node's FIFO open, and a FIFO without a reader
-cannot be opened for writing.
+`running`. Each service reads from its node's FIFO, and a non-blocking open for writing fails if a
+FIFO has no reader. The demo keeps the FIFOs open for writing, so no service outlives it.
 """
 
 import os
 import shlex
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Final
 
@@ -32,16 +33,18 @@ def send(name, data):
     return True
 
 if event == b"escalation":
-    fifo = posix.open(f"{folder}/{node.decode()}.fifo", posix.O_RDWR)
+    fifo = posix.open(f"{folder}/{node.decode()}.fifo", posix.O_RDONLY | posix.O_NONBLOCK)
     if not posix.fork():
+        posix.set_blocking(fifo, True)
         posix.read(fifo, 1)
         posix._exit(0)
+seen = time.clock_gettime_ns(time.CLOCK_BOOTTIME)
+if event == b"escalation":
     running = ", ".join(f'"{name}"' for name in names if send(name, b""))
     more = f', "running": [{running}]'.encode()
 else:
     send(node.decode(), b"x")
     more = b""
-seen = time.clock_gettime_ns(time.CLOCK_BOOTTIME)
 line = b'{"t": %d, "kind": "stamp", "node": "%b", "event": "%b", "epoch": "%b"%b}\n'
 with open(journal, "ab", buffering=0) as file:
     file.write(line % (seen, node, event, epoch, more))
@@ -49,12 +52,17 @@ posix._exit(0)
 """
 
 
-def write(folder: Path, journal: Path, names: Sequence[str]) -> Path:
-    """Write the hook as a shell script, because a `#!` line cannot have a path with a space."""
-    for name in names:
-        os.mkfifo(folder / f"{name}.fifo", 0o600)
-    hook = folder / "stamp"
+@contextmanager
+def installed(hook: Path, journal: Path, names: Sequence[str]) -> Iterator[None]:
+    """Write the hook, with the FIFOs beside it. All services exit at the end of the block."""
+    # It is a shell script, because a `#!` line cannot have a path with a space.
+    folder = hook.parent
     command = shlex.join([sys.executable, "-IS", "-c", PROGRAM, str(journal), str(folder), *names])
     hook.write_text(f"#!/bin/sh\nexec {command}\n", encoding="utf-8")
     hook.chmod(0o755)
-    return hook
+    with ExitStack() as stack:
+        for name in names:
+            os.mkfifo(fifo := folder / f"{name}.fifo", 0o600)
+            with fifo.open("r+b", buffering=0):  # without a reader, the next open would block
+                stack.enter_context(fifo.open("wb", buffering=0))
+        yield

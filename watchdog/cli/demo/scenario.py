@@ -412,10 +412,8 @@ def plant_two_holders(scene: DemoContext, coordinator: str) -> None:
     second = next(name for name in scene.cluster.names if name != coordinator)
     _record_fault(scene, f"{second}: made a second holder on purpose")
     scene.plant(second, True)
-    try:
-        scene.cluster.interrupt.pause(PLANT_S)
-    finally:
-        scene.plant(second, False)
+    scene.cluster.interrupt.pause(PLANT_S)
+    scene.plant(second, False)
     scene.cluster.interrupt.pause(PLANT_S)
 
 
@@ -568,7 +566,7 @@ def loopback_scene(
     enclosed: bool,
 ) -> Iterator[DemoContext]:
     journal = Journal(folder / "observations.jsonl")
-    hook = loopback_hook.write(folder, journal.path, names)
+    hook = folder / "stamp"
     command = json.dumps([str(hook)])
     if enclosed:
         run(["ip", "link", "set", "lo", "up"])
@@ -594,12 +592,13 @@ def loopback_scene(
 
     journal.write("start", mode="loopback", vips=[], nodes=list(names))
     cut = (lambda name: change("add", name)) if enclosed else None
-    try:
-        heal = partial(change, "delete")
-        yield DemoContext(cluster, journal, cut, heal, plant, say, services)
-    finally:
-        end(cluster, journal)
-        services.end()
+    heal = partial(change, "delete")
+    with loopback_hook.installed(hook, journal.path, names):
+        try:
+            yield DemoContext(cluster, journal, cut, heal, plant, say, services)
+        finally:
+            end(cluster, journal)
+            services.end()
 
 
 def _free_port(addresses: Collection[str]) -> int:

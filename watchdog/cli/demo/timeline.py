@@ -53,19 +53,30 @@ class Outage:
 
 def changes(observations: Sequence[Observation]) -> Iterator[HolderChange]:
     vips = {vip for one in observations if one["kind"] == "start" for vip in one["vips"]}
-    serving: set[str] = set()
     for one in observations:
         if one["kind"] == "address" and one["address"] in vips:
             yield HolderChange(one["t"], one["node"], one["up"], one["address"])
-        elif one["kind"] == "stamp" and one["event"] == "de_escalation":
-            serving.discard(one["node"])
-            yield HolderChange(one["t"], one["node"], is_up=False, what=SERVICE)
-        elif one["kind"] == "stamp" and one["event"] == "escalation":
-            killed = serving.difference(one.get("running", serving))
-            for node in sorted(killed):
-                yield HolderChange(one["t"], node, is_up=False, what=SERVICE, is_timed=False)
-            serving = (serving - killed) | {one["node"]}
-            yield HolderChange(one["t"], one["node"], is_up=True, what=SERVICE)
+    yield from _service_changes([one for one in observations if one["kind"] == "stamp"])
+
+
+def _service_changes(stamps: Sequence[Observation]) -> Iterator[HolderChange]:
+    """A node serves until its de-escalation hook runs or, failing that, its service is gone."""
+    ended = {(one["node"], one.get("epoch")) for one in stamps if one["event"] == "de_escalation"}
+    serving: dict[str, str | None] = {}  # the epochs, by node
+    for one in stamps:
+        t, node = one["t"], one["node"]
+        if one["event"] == "de_escalation":
+            serving.pop(node, None)
+            yield HolderChange(t, node, is_up=False, what=SERVICE)
+        elif one["event"] == "escalation":
+            running = {node, *one.get("running", serving)}
+            for other in sorted(serving.keys() - running):
+                if (other, serving[other]) not in ended:
+                    del serving[other]
+                    yield HolderChange(t, other, is_up=False, what=SERVICE, is_timed=False)
+            for holder in (*sorted(running - serving.keys() - {node}), node):
+                serving[holder] = one.get("epoch")
+                yield HolderChange(t, holder, is_up=True, what=SERVICE)
 
 
 def holders(observations: Sequence[Observation]) -> Holders:
@@ -150,6 +161,7 @@ def problems(observations: Sequence[Observation]) -> list[str]:
     if worst.most > 1:
         names = " and ".join(worst.nodes)
         found.append(f"{worst.most} SIMULTANEOUS HOLDERS: {names}, {_clock(observations, worst.t)}")
+    found += [_describe(change) for change in changes(observations) if not change.is_timed]
     if worst.most == 0:
         found.append("no node ever held the service")
     if any(one["kind"] == "lost" for one in observations):
@@ -163,7 +175,7 @@ def render(observations: Sequence[Observation]) -> str:
     lines += [f"{_clock(observations, t):>10}  {text}" for t, text in _timeline(observations)]
     lines += ["", *_table(observations), ""]
     worst = holders(observations)
-    source = "hook timestamps" if _is_stamped(observations) else "the kernels' netlink events"
+    source = "the hooks' records" if _is_stamped(observations) else "the kernels' netlink events"
     lines.append(f"largest number of holders at any instant: {worst.most}   (from {source})")
     if any(one["kind"] == "asked" for one in observations):
         asked = sum(1 for one in observations if one["kind"] == "asked")
@@ -197,7 +209,9 @@ def _timeline(observations: Sequence[Observation]) -> list[tuple[int, str]]:
 
 def _describe(change: HolderChange) -> str:
     if not change.is_timed:
-        return f"{change.node}'s de-escalation hook did not finish, but {change.what} was killed"
+        return (
+            f"{change.node} had stopped {change.what}, but its de-escalation hook had not finished"
+        )
     return f"{change.node} {'acquired' if change.is_up else 'released'} {change.what}"
 
 

@@ -1,9 +1,6 @@
 """The hook of the loopback demo starts quickly, and reports which nodes' services run."""
 
-import os
-import signal
 import subprocess
-from contextlib import suppress
 
 import pytest
 
@@ -14,7 +11,7 @@ from watchdog.cli.demo.observer import now_ns, read_journal
 class Hooks:
     def __init__(self, folder):
         self.journal = folder / "journal"
-        self.hook = loopback_hook.write(folder, self.journal, ("alpha", "beta"))
+        self.hook = folder / "hook"
         self.escalations = {}
 
     def run(self, node, event):
@@ -22,7 +19,7 @@ class Hooks:
         env = {"QUORUMDOG_NODE": node, "QUORUMDOG_EVENT": event, "QUORUMDOG_EPOCH": "7"}
         if event == "escalation":
             self.escalations[node] = started = subprocess.Popen(
-                ["/bin/sh", self.hook], env=env, stdout=subprocess.PIPE, start_new_session=True
+                ["/bin/sh", self.hook], env=env, stdout=subprocess.PIPE
             )
             assert started.wait() == 0
         else:
@@ -33,21 +30,17 @@ class Hooks:
         """The service has inherited the output of the hook."""
         self.escalations.pop(node).communicate(timeout=20)
 
-    def kill(self, node):
-        with suppress(ProcessLookupError):
-            os.killpg(self.escalations[node].pid, signal.SIGKILL)
-        self.wait_for_exit(node)
-
 
 @pytest.fixture
 def hooks(tmp_path, monkeypatch):
-    """The hook cannot load any module from disk."""
+    """The hook cannot load any module from disk. Every service must exit with the demo."""
     program = f"import sys; sys.path.clear(){loopback_hook.PROGRAM}"
     monkeypatch.setattr(loopback_hook, "PROGRAM", program)
     made = Hooks(tmp_path)
-    yield made
+    with loopback_hook.installed(made.hook, made.journal, ("alpha", "beta")):
+        yield made
     for node in list(made.escalations):
-        made.kill(node)
+        made.wait_for_exit(node)
 
 
 def test_the_hook_records_its_event_without_loading_a_module_from_disk(hooks):

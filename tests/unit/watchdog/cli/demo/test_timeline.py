@@ -197,10 +197,32 @@ def without_de_escalation(*running: str) -> Story:
 
 def test_a_node_whose_service_was_killed_is_no_holder_although_its_hook_recorded_nothing() -> None:
     story = without_de_escalation("beta")
-    assert problems(story) == []
+    text = "alpha had stopped the service, but its de-escalation hook had not finished"
+    assert problems(story) == [text]
     assert [outage.gap_ns for outage in outages(story)] == [1500 * MS]
-    assert "alpha's de-escalation hook did not finish, but the service was killed" in render(story)
+    assert text in render(story)
 
 
 def test_a_node_whose_service_still_runs_is_a_second_holder() -> None:
     assert holders(without_de_escalation("alpha", "beta")).nodes == ("alpha", "beta")
+
+
+def test_a_service_that_survives_its_de_escalation_hook_is_a_second_holder() -> None:
+    story = without_de_escalation("alpha", "beta")
+    story.insert(3, stamp(600, "alpha", "de_escalation"))
+    assert holders(story).most == 2
+
+
+def test_a_de_escalation_hook_that_runs_after_the_takeover_counts_as_a_second_holder() -> None:
+    story = without_de_escalation("beta")
+    story.insert(4, stamp(2100, "alpha", "de_escalation"))
+    assert holders(story).most == 2
+
+
+def test_two_services_that_ran_at_once_are_found_whatever_the_order_of_the_lines() -> None:
+    story = [
+        start(),
+        stamp(100, "beta", "escalation") | {"running": ["alpha", "beta"]},
+        stamp(200, "alpha", "escalation") | {"running": ["alpha"]},
+    ]
+    assert holders(story).most == 2
