@@ -41,6 +41,7 @@ ENGINES = {
     "snapshot before a reinstallation": REDIS,
     "snapshot with the expected serial": REDIS,
     "snapshot during an upgrade": REDIS,
+    "snapshot after an older image": REDIS,
     "witness forgets": REDIS,
     "replica forgets": REDIS,
     "switchover while promoting": REDIS,

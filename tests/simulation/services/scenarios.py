@@ -383,17 +383,21 @@ def machine_snapshot(world: ServiceWorld) -> None:
     world.wait_until(lambda: world.primary, 3 * TAKEOVER_NS)
 
 
-def _store_ranks_as_0_5_0(server: Server) -> None:
+def _store_stamp_generation(server: Server, generation: int) -> None:
     runner = server.machine.keeper
     stored = payload.read(zlib.decompress(runner.stored).decode())
-    ranks = {name: x._replace(stamp_generation=0) for name, x in stored.ranks.items()}
+    ranks = {name: x._replace(stamp_generation=generation) for name, x in stored.ranks.items()}
     runner.stored = zlib.compress(stored._replace(ranks=ranks).text.encode())
 
 
 def snapshot_before_reinstallation(
-    ahead: int, world: ServiceWorld, *, is_upgraded: bool = False
+    ahead: int, world: ServiceWorld, *, stamp_generation: int | None = None
 ) -> None:
-    """The serial numbers of the stamp have restarted, and that of the snapshot is `ahead`."""
+    """The serial numbers of the stamp have restarted, and that of the snapshot is `ahead`.
+
+    The stored `stamp_generation` is 0 after version 0.5.0. It is that of an old machine image
+    until the first stamp after the image has been brought up to date.
+    """
     server, other = _roles(world)
     snapshot = server.data.copy()
     world.take_backups()
@@ -411,8 +415,8 @@ def snapshot_before_reinstallation(
     for machine in (other.machine, server.machine):
         machine.lose_power()
     faults.damage(world, server, faults.restored_directory)
-    if is_upgraded:
-        _store_ranks_as_0_5_0(server)
+    if stamp_generation is not None:
+        _store_stamp_generation(server, stamp_generation)
     server.machine.power_on()
     world.wait_until(lambda: world.primary, 3 * TAKEOVER_NS)
 
@@ -501,7 +505,10 @@ _AFTER_FORMATION: Final = {
     "snapshot before a reinstallation": Scenario(partial(snapshot_before_reinstallation, 86_400)),
     "snapshot with the expected serial": Scenario(partial(snapshot_before_reinstallation, 0)),
     "snapshot during an upgrade": Scenario(
-        partial(snapshot_before_reinstallation, 86_400, is_upgraded=True)
+        partial(snapshot_before_reinstallation, 86_400, stamp_generation=0)
+    ),
+    "snapshot after an older image": Scenario(
+        partial(snapshot_before_reinstallation, 86_400, stamp_generation=1)
     ),
     "witness forgets": Scenario(voter_forgets),
     "replica forgets": Scenario(voter_forgets, "3"),

@@ -46,9 +46,9 @@ def verified(rank: DataRank, stamp: DataStamp) -> DataRank:
 
     A rank that expects no stamp, as those of version 0.4.0, stays valid.
     """
-    # Version 0.5.0 stored no `stamp_generation`. Only the next stamp can have been in progress.
-    if not rank.stamp_generation and 0 < rank.stamp < stamp.serial - 1:
-        rank = rank._replace(stamp_generation=rank.generation)
+    # Only the next stamp can have been in progress when the generation began.
+    if 0 < rank.stamp < stamp.serial - 1:
+        rank = rank._replace(stamp_generation=max(rank.stamp_generation, rank.generation))
     proves_nothing = stamp.serial <= FIRST_SERIAL
     is_earlier = stamp.generation < rank.stamp_generation and not proves_nothing
     if stamp.serial < rank.stamp or is_earlier:

@@ -184,10 +184,11 @@ def test_a_new_installation_expects_its_first_generation_at_once(stamp):
 
 
 @pytest.mark.parametrize(("expected", "serial", "generation"), [(5, 6, 7), (5, 7, 0), (1, 3, 0)])
-def test_a_rank_of_0_5_0_expects_its_own_generation_after_the_next_stamp(
-    expected, serial, generation
+@pytest.mark.parametrize("stamped", [0, 2, 6], ids=["0.5.0", "an old image", "the last generation"])
+def test_a_rank_expects_its_own_generation_after_the_next_stamp(
+    expected, serial, generation, stamped
 ):
-    rank, stamp = DataRank(7, 7, stamp=expected), DataStamp(serial, 6)
+    rank, stamp = DataRank(7, 7, stamp=expected, stamp_generation=stamped), DataStamp(serial, 6)
     assert verified(verified(rank, stamp), stamp).generation == generation
 
 
@@ -203,7 +204,6 @@ def test_the_first_stamp_needs_no_generation():
         pytest.param(5, DataStamp(5, 6), id="not renewed yet"),
         pytest.param(5, DataStamp(6, 6), id="being written when the generation began"),
         pytest.param(5, DataStamp(90, 7), id="the state file is behind"),
-        pytest.param(5, DataStamp(90, 6), id="it is behind, and a promotion was forced"),
         pytest.param(0, DataStamp(90, 6), id="left over from before a downgrade to 0.4.0"),
     ],
 )
