@@ -34,6 +34,10 @@ def send(name, data):
 
 if event == b"escalation":
     fifo = posix.open(f"{folder}/{node.decode()}.fifo", posix.O_RDONLY | posix.O_NONBLOCK)
+    try:
+        posix.read(fifo, 4096)  # the last service may have been killed before it read its request
+    except BlockingIOError:
+        pass
     if not posix.fork():
         posix.set_blocking(fifo, True)
         posix.read(fifo, 1)

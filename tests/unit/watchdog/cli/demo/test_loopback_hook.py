@@ -61,3 +61,10 @@ def test_the_de_escalation_hook_stops_the_service_and_may_run_twice(hooks):
     assert hooks.run("alpha", "de_escalation")["event"] == "de_escalation"
     hooks.wait_for_exit("alpha")
     assert hooks.run("alpha", "de_escalation")["event"] == "de_escalation"
+
+
+def test_a_stop_request_that_a_killed_service_has_left_does_not_stop_the_next_one(hooks):
+    with (hooks.hook.parent / "alpha.fifo").open("r+b", buffering=0) as fifo:
+        fifo.write(b"x")
+    hooks.run("alpha", "escalation")
+    assert hooks.run("beta", "escalation")["running"] == ["alpha", "beta"]
