@@ -44,6 +44,8 @@ class LatentFault:
     needs: tuple[Feature, ...] = ()
     is_harmless: bool = False
     """`status` must still exit with 0. This includes planned maintenance."""
+    is_transient: bool = False
+    """The cluster repairs it, so a true alarm may be outdated before the coordinator is killed."""
     needs_restart: bool = False
     """It has no effect on a running daemon, so `status` must predict the result of a restart."""
     delay_s: float = 0.0

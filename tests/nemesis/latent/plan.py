@@ -55,6 +55,10 @@ class Trial:
         return all(fault.is_harmless for fault, _ in self.faults)
 
     @property
+    def is_transient(self) -> bool:
+        return any(fault.is_transient for fault, _ in self.faults)
+
+    @property
     def delay_s(self) -> float:
         return sum(fault.delay_s for fault, _ in self.faults)
 

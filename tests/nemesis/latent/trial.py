@@ -113,7 +113,8 @@ def _judge_failover(
         states = _states(testbed)
         return READY not in states and bool(states & NO_FAILOVER)
 
-    noticed_s = _wait_for_alarm(testbed, is_reported, notice_s)
+    alarm_s = notice_s if trial.is_transient else ALARM_S
+    noticed_s = _wait_for_alarm(testbed, is_reported, notice_s, alarm_s)
     result.noticed_s = noticed_s if result.noticed_s is None else result.noticed_s
     result.predictions = _read_all(testbed)
     if holding(testbed.look()) - {result.leader}:
@@ -142,16 +143,19 @@ def _suspects(failover: dict[str, Any]) -> tuple[str, ...]:
 
 
 def _wait_for_alarm(
-    testbed: NemesisTestbed, is_reported: Callable[[], bool], notice_s: float
+    testbed: NemesisTestbed,
+    is_reported: Callable[[], bool],
+    notice_s: float,
+    alarm_s: float = ALARM_S,
 ) -> float | None:
-    """Wait until a problem is reported for ALARM_S. Return after how long it appeared, or None."""
+    """Wait until a problem is reported for `alarm_s`. Return when it appeared, or None."""
     began, since = time.monotonic(), None
     while (elapsed := time.monotonic() - began) < notice_s:
         if not is_reported():
             since = None
         elif since is None:
             since = elapsed
-        elif elapsed - since >= ALARM_S:
+        elif elapsed - since >= alarm_s:
             break
         testbed.pause(POLL_S)
     return since

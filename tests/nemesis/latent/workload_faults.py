@@ -70,7 +70,12 @@ WORKLOAD_FAULTS: Final = (
     _of_server("keeper-frozen", faults.stopped("keeper"), STANDBYS),
     _of_server("server-stopped", lasting(stop_for_good), STANDBYS),
     _of_server("server-frozen", server_faults.frozen, OF_THREE),
-    _of_server("server-restarted", server_faults.signalled(signal.SIGINT, slice(1)), STANDBYS),
+    _of_server(
+        "server-restarted",
+        server_faults.signalled(signal.SIGINT, slice(1)),
+        STANDBYS,
+        is_transient=True,
+    ),
     _of_server("server-login-refused", rejecting("local all all"), STANDBYS),
     _of_server("server-disk-full", server_faults.full_disk, OF_THREE),
     _of_server("replication-refused", lasting(break_replication), OF_THREE),
