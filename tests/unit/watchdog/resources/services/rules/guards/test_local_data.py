@@ -192,6 +192,12 @@ def test_a_rank_expects_its_own_generation_after_the_next_stamp(
     assert verified(verified(rank, stamp), stamp).generation == generation
 
 
+def test_a_lapsed_forced_promotion_loses_its_rank_if_the_state_file_was_behind():
+    """Its stamp cannot be distinguished from that of a snapshot."""
+    rank = DataRank(7, 7, stamp=5, stamp_generation=6)
+    assert not verified(rank, DataStamp(90, 6)).generation
+
+
 def test_the_first_stamp_needs_no_generation():
     rank = DataRank(7, 7, stamp=1, stamp_generation=7)
     assert verified(rank, DataStamp(1)) == rank
