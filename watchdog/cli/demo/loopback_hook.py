@@ -59,9 +59,9 @@ posix._exit(0)
 @contextmanager
 def installed(hook: Path, journal: Path, names: Sequence[str]) -> Iterator[None]:
     """Write the hook, with the FIFOs beside it. All services exit at the end of the block."""
-    # It is a shell script, because a `#!` line cannot have a path with a space.
     folder = hook.parent
     command = shlex.join([sys.executable, "-IS", "-c", PROGRAM, str(journal), str(folder), *names])
+    # It is a shell script, because a `#!` line cannot have a path with a space.
     hook.write_text(f"#!/bin/sh\nexec {command}\n", encoding="utf-8")
     hook.chmod(0o755)
     with ExitStack() as stack:
